@@ -10,7 +10,7 @@ metadata:
   name: database-viewer
 rules:
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters, backups, backupschedules, restores, migrations]
+    resources: [databaseclusters, backups, backupschedules, restores, migrations, maintenanceschedules]
     verbs: [get, list]
   - apiGroups: [""]
     resources: [events]
@@ -42,6 +42,26 @@ rules:
   - apiGroups: [""]
     resources: [pods/proxy]
     verbs: [get]
+---
+# In addition to database-viewer: reads the maintenance reports, and the objects that the security audit examines. It
+# allows reading every ConfigMap in the namespace. The checks that need Secrets or cluster-wide objects stay unchecked.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: database-reviewer
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [pods, persistentvolumeclaims]
+    verbs: [list]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies]
+    verbs: [list]
+  - apiGroups: [matriarch.dev]
+    resources: [databases]
+    verbs: [list]
 ---
 # In addition to database-viewer: backs up, restores, promotes, synchronizes and cancels statements. Creating Restores
 # and patching clusters let a user replace data, and run any image with any Secret in the namespace. Bind this Role only

@@ -7,7 +7,6 @@ import re
 import shlex
 import sqlite3
 import sys
-from collections.abc import AsyncIterator
 from contextlib import closing
 from pathlib import Path
 
@@ -15,7 +14,6 @@ import asyncpg
 import pytest
 from playwright.async_api import Browser, expect
 
-from dev.containers.rootfs import Rootfs
 from tests.dashboard.standalone import serve_dashboard
 from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres
@@ -23,16 +21,6 @@ from tests.sqlite.support import NOTES, execute
 from tests.sqlite.support import query as read_column
 
 TABLE = '"' + MARKUP.replace('"', '""') + '"'
-
-
-@pytest.fixture
-async def postgres(pg_rootfs: Rootfs, tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Postgres]:
-    server = Postgres(pg_rootfs, tmp_path_factory.mktemp("postgres"))
-    try:
-        await server.create()
-        yield server
-    finally:
-        server.stop()
 
 
 async def test_from_a_slow_database_to_the_fix_by_keyboard(

@@ -116,3 +116,12 @@ def test_bad_input_is_explained(database, tmp_path, arguments):
     output = matriarch("maintain", *arguments, cwd=tmp_path, expect=expect, DATABASE_URL="file:./dev.db")
     assert arguments[1].removeprefix("file:./") in output
     assert [path.name for path in tmp_path.iterdir()] == ["dev.db"]
+
+
+def test_the_last_report_is_kept_but_not_that_of_a_dry_run(database, tmp_path):
+    command = ("maintain", "--url", f"file:{database.filename}")
+    state = {"XDG_STATE_HOME": str(tmp_path / "state")}
+    assert "[NotFound]" in matriarch(*command, "--last", expect=3, **state)
+    report = json_output(*command, "--task", "analyze", **state)
+    json_output(*command, "--task", "integrity", "--dry-run", **state)
+    assert json_output(*command, "--last", **state) == report

@@ -11,11 +11,21 @@ from matriarch.common.errors import MatriarchError
 from matriarch.decide.security.facts import SecurityFacts
 from matriarch.decide.security.replicators import key_secret_names
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.errors import Forbidden
 
 ReadMetrics = Callable[[Object], Awaitable[str]]
 """Returns the metrics of the monitor in a Pod. Raises MatriarchError."""
 
 _FAILED_LOGINS = re.compile(r'^matriarch_connection_failures_total\{[^}]*reason="authentication"[^}]*\} (\d+)', re.M)
+_DENIED = re.compile(r'cannot (?P<verb>\w+) resource "(?P<resource>[^"]+)"')  # as RBAC words it
+
+
+def not_checked(what: str, error: MatriarchError) -> str:
+    """Return the note for something that could not be read. A denial is reduced to the missing permission."""
+    cause = str(error).rstrip(".")
+    if isinstance(error, Forbidden) and (denied := _DENIED.search(cause)):
+        cause = f"it needs the permission to `{denied['verb']}` {denied['resource']}"
+    return f"Not checked: {what} ({cause})."
 
 
 async def gather_security_facts(
@@ -30,7 +40,7 @@ async def gather_security_facts(
         try:
             return await kube.list(kind, namespace, labels=labels)
         except MatriarchError as error:
-            notes.append(f"Not checked: {what} ({error}).")
+            notes.append(not_checked(what, error))
             return None
 
     own = {"matriarch.dev/cluster": name}
@@ -73,7 +83,7 @@ async def _read_key_metadata(kube: Kube, namespace: str, names: set[str], notes:
     try:
         secrets = [await kube.get("Secret", namespace, name) for name in sorted(names)]
     except MatriarchError as error:
-        notes.append(f"Not checked: replication of the CA and the backup keys ({error}).")
+        notes.append(not_checked("replication of the CA and the backup keys", error))
         return []
     return [secret["metadata"] for secret in secrets if secret is not None]
 
@@ -82,13 +92,15 @@ async def _read_storage_classes(kube: Kube, claims: list[Object], notes: list[st
     storage_classes = []
     for name in sorted({claim["spec"].get("storageClassName") or "" for claim in claims} or {""}):
         try:
-            if storage_class := name and await kube.get("StorageClass", None, name):
-                storage_classes.append(storage_class)
-                continue
-            cause = f"StorageClass {name} does not exist" if name else "no StorageClass was found"
+            storage_class = await kube.get("StorageClass", None, name) if name else None
         except MatriarchError as error:
-            cause = str(error)
-        notes.append(f"Not checked: encryption of the volumes ({cause}).")
+            notes.append(not_checked("encryption of the volumes", error))
+            continue
+        if storage_class is None:
+            cause = f"StorageClass {name} does not exist" if name else "no StorageClass was found"
+            notes.append(f"Not checked: encryption of the volumes ({cause}).")
+        else:
+            storage_classes.append(storage_class)
     return storage_classes
 
 

@@ -14,6 +14,7 @@ from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.common.progress import duration
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.report import TaskResult
+from matriarch.decide.maintenance.stored_audit import DATABASE_HEADING
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.maintenance.pace import OutOfTime, Pace
 from matriarch.reports.audit import Audit
@@ -123,7 +124,7 @@ class Runner:
 
     async def _audit(self, result: TaskResult) -> None:
         audit = await self.database.audit()
-        result.log(f"Findings in the database: {len(audit.findings)}.")
+        result.log(f"{DATABASE_HEADING} {len(audit.findings)}.")
         result.lines += audit.not_checked
         result.findings += audit.findings
 

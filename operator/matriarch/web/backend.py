@@ -10,6 +10,7 @@ from matriarch.reports.forecast import Forecasts
 from matriarch.reports.insights import History, Inspection, Report, Topic
 from matriarch.web import models
 from matriarch.web.requests import ResourceRequest
+from matriarch.web.reviews import MaintenanceReview, SecurityReview
 
 NodeAction = Literal["promote", "sync"]
 
@@ -63,6 +64,10 @@ class Backend(Protocol):
     async def forecasts(self, selection: Selection) -> Forecasts: ...
 
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection: ...
+
+    async def maintenance(self, selection: Selection) -> MaintenanceReview: ...
+
+    async def audit(self, selection: Selection) -> SecurityReview: ...
 
     async def queries(self, selection: Selection, period: str) -> QueryList:
         """`period` is a key of QUERY_RANGES. Query text is included as in `report`."""

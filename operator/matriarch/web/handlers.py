@@ -161,6 +161,14 @@ async def get_inspection(backend: Backend, call: Call) -> web.Response:
     return json_response(to_document(await backend.inspect(call.selection, call.parameters["topic"])))
 
 
+async def get_maintenance(backend: Backend, call: Call) -> web.Response:
+    return json_response(to_document(await backend.maintenance(call.selection)))
+
+
+async def get_audit(backend: Backend, call: Call) -> web.Response:
+    return json_response(to_document(await backend.audit(call.selection)))
+
+
 async def get_events(backend: Backend, call: Call) -> web.Response:
     return json_response(await backend.events(call.selection, call.parameters["limit"]))
 

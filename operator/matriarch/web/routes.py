@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal, get_args
 
 from matriarch.reports import activity, forecast, insights
-from matriarch.web import models
+from matriarch.web import models, reviews
 from matriarch.web.requests import ACTIONS, CANCEL, NODE, WHERE, Field
 
 BACKUPS = "/api/database/backup"
@@ -140,6 +140,14 @@ ROUTES = (
         "GET", "/api/database/inspect/{topic}", "get_inspection", "Get a table about one topic",
         {200: ("The table.", insights.Inspection)},
         path_parameters={"topic": Field("What to inspect.", words=get_args(insights.Topic))},
+    ),
+    Route(
+        "GET", "/api/database/maintenance", "get_maintenance", "Get the latest result of each maintenance task",
+        {200: ("The reports, and what the caller may not read.", reviews.MaintenanceReview)},
+    ),
+    Route(
+        "GET", "/api/database/audit", "get_audit", "Get the security audit",
+        {200: ("The findings, and what could not be checked.", reviews.SecurityReview)},
     ),
     Route(
         "GET", "/api/database/events", "get_events", "List the events of a cluster and its Pods, backups and restores",

@@ -24,9 +24,9 @@ from dev.host import PROJECT
 from dev.toolchain import programs
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.cli.kubernetes.audit import audit_secret_policy
 from matriarch.controller.event_handlers import OWNED
 from matriarch.kube.kinds import KINDS
+from matriarch.kube.security_audit import audit_secret_policy
 from matriarch.resources import sqlite_objects
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.jobs.job import labels

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import json
+
+from matriarch.common.documents import to_document
 from matriarch.controller.maintenance.reconcile import reconcile_maintenance
 from matriarch.controller.queue import Key
+from matriarch.jobs.maintenance_spec import RESULTS_KEY
+from matriarch.jobs.result import Result
 
 KIND = "MaintenanceSchedule"
 
@@ -20,3 +25,15 @@ async def request_maintenance(world, words):
         KIND, world.namespace, "care", {"metadata": {"annotations": {"matriarch.dev/maintain": words}}}
     )
     return await reconcile(world)
+
+
+async def complete_run(world, words, *results):
+    """Request a run, complete its Job with these TaskResults, and return the name of the report."""
+    name = (await request_maintenance(world, words))["status"]["active"]["job"]
+    await world.kube.patch(
+        "ConfigMap", world.namespace, name, {"data": {RESULTS_KEY: json.dumps(to_document(results))}}
+    )
+    job = await world.kube.get("Job", world.namespace, name)
+    await world.complete_job(job, Result(ok=True, task="maintain", reason="Completed", message="Done."))
+    assert (await reconcile(world))["status"]["reports"][0]["configMap"] == name
+    return name

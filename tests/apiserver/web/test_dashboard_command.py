@@ -7,6 +7,7 @@ import json
 from typing import Any
 
 import pytest
+from aiohttp import web
 
 from matriarch.cli.terminal import Exit
 from matriarch.postgres.monitoring import TOKEN_HEADER
@@ -81,6 +82,15 @@ async def test_it_has_only_the_users_permissions(laptop: Laptop) -> None:
         await laptop.allow_proxy("reader")
         assert QUERY in str(await dashboard.call(INSIGHTS))
         assert (await dashboard.call(BACKUPS, {"action": "create"}))[0] == 403
+
+
+async def test_the_audit_reads_failed_logins_through_the_api_server(laptop: Laptop) -> None:
+    labels = {"matriarch.dev/cluster": "orders", "app.kubernetes.io/component": "database"}
+    await laptop.world.kube.patch("Pod", laptop.world.namespace, "orders-1", {"metadata": {"labels": labels}})
+    laptop.monitor.override = web.Response(text='matriarch_connection_failures_total{reason="authentication"} 3\n')
+    async with laptop.dashboard("orders") as dashboard:
+        _, audit = await dashboard.call("/api/database/audit")
+    assert {"failedLogins": 3} in [finding["evidence"] for finding in audit["parts"][0]["findings"]]
 
 
 async def test_a_credential_plugin_runs_again_only_when_its_token_is_rejected(laptop: Laptop) -> None:

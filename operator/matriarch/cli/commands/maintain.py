@@ -41,7 +41,7 @@ def maintain(
         ),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Run the checks, and only list the changes.")] = False,
-    last: Annotated[bool, typer.Option("--last", help="Run nothing, and show the latest report of NAME.")] = False,
+    last: Annotated[bool, typer.Option("--last", help="Run nothing, and show the latest report.")] = False,
     store: Store = None,
     endpoint: Endpoint = None,
     timeout: Timeout = 3 * 3600,
@@ -64,8 +64,8 @@ def maintain(
         tasks = select_tasks(words)
     except Refused as error:
         terminal.usage(str(error))
-    if last and (name is None or words or dry_run):
-        terminal.usage("--last requires NAME, and excludes --task and --dry-run.")
+    if last and (words or cleanup or dry_run):
+        terminal.usage("--last excludes --task, --cleanup and --dry-run.")
     if not 0 < timeout <= 7 * 86_400:
         terminal.usage("--timeout must be positive, and at most a week.")
     if name is not None:
@@ -73,9 +73,17 @@ def maintain(
         from matriarch.cli.kubernetes.maintain import last_report, request_run
 
         report = last_report(name, namespace) if last else request_run(name, namespace, words, timeout, dry_run=dry_run)
+    elif not url:
+        terminal.usage(NO_DATABASE)
+    elif last:
+        from matriarch.cli.standalone.maintenance_report import load_report
+
+        missing = Refused("This database has no maintenance report on this machine.", reason="NotFound")
+        report = load_report(url) or terminal.fail(missing)
     else:
         from matriarch.cli.standalone.maintain import Options, maintain_database
+        from matriarch.cli.standalone.maintenance_report import save_report
 
-        options = Options(tasks, tuple(cleanup or ()), dry_run, timeout, store, endpoint)
-        report = maintain_database(url or terminal.usage(NO_DATABASE), options)
+        report = maintain_database(url, Options(tasks, tuple(cleanup or ()), dry_run, timeout, store, endpoint))
+        save_report(url, report)
     out.show_report(to_document(report), format_report(report), ok=report.result == "Clean", as_json=as_json)

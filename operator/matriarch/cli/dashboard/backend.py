@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
-from matriarch.cli.kubernetes.monitor import Monitor
+from matriarch.cli.kubernetes.monitor import Monitor, read_metrics
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.errors import Refused
 from matriarch.kube.client import Kube, Object
@@ -36,6 +36,9 @@ class ProxiedMonitors:
         instance: str | None = None,
     ) -> T:
         return await Monitor(self.kube, cluster, instance).read(kind, path, access.token if access else None)
+
+    async def metrics(self, pod: Object) -> str:
+        return await read_metrics(self.kube, pod)
 
 
 def kubeconfig_backend(kube: PodClient, namespace: str) -> KubernetesBackend:

@@ -6,7 +6,6 @@ The command logs in as the controller does, with a short-lived certificate that 
 from __future__ import annotations
 
 import contextlib
-from dataclasses import replace
 from functools import partial
 
 from matriarch.cli.kubernetes.cluster import call, get_cluster
@@ -17,11 +16,11 @@ from matriarch.cli.kubernetes.superuser import superuser_credentials
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.security.admission import BINDING_LABELS, secret_policy_findings
 from matriarch.decide.security.pooler import pods_without_reset
 from matriarch.decide.security.rules import audit_objects
 from matriarch.insights.security.postgresql import audit_postgresql
-from matriarch.kube.client import Kube, Object
+from matriarch.kube.client import Object
+from matriarch.kube.security_audit import audit_with_members
 from matriarch.kube.security_facts import gather_security_facts
 from matriarch.reports.audit import Audit
 from matriarch.sql.sessions import Connection, open_session
@@ -29,33 +28,14 @@ from matriarch.sql.sessions import Connection, open_session
 
 def audit_cluster(name: str, namespace: str | None) -> Audit:
     async def work(kube: PodClient, here: str) -> Audit:
-        cluster = await get_cluster(kube, here, name)
-        members = (cluster.get("status", {}).get("topology") or {}).get("members")
-        result = Audit() if cluster["spec"].get("engine") == "sqlite" else await audit_secret_policy(kube)
-        if not members:
-            return await _audit_one(kube, cluster) + result
-        for member in (entry["cluster"] for entry in members):
-            note(printable(f"auditing {member}"))
-            try:
-                result += _label_with_member(member, await _audit_one(kube, await get_cluster(kube, here, member)))
-            except MatriarchError as error:
-                result += Audit.unreadable(member, error)
-        return result
+        async def audit_one(cluster: Object) -> Audit:
+            if cluster["metadata"]["name"] != name:
+                note(printable(f"auditing {cluster['metadata']['name']}"))
+            return await _audit_one(kube, cluster)
+
+        return await audit_with_members(kube, await get_cluster(kube, here, name), audit_one)
 
     return call(work, namespace, interrupted="nothing was changed")
-
-
-async def audit_secret_policy(kube: Kube) -> Audit:
-    try:
-        bindings = await kube.list("ValidatingAdmissionPolicyBinding", labels=BINDING_LABELS)
-    except MatriarchError as error:
-        return Audit.of([], [f"Not checked: the admission policy for Secrets ({error})."])
-    return Audit.of(secret_policy_findings(bindings))
-
-
-def _label_with_member(member: str, result: Audit) -> Audit:
-    findings = tuple(replace(finding, evidence={"member": member, **finding.evidence}) for finding in result.findings)
-    return Audit(findings, tuple(f"{member}: {line}" for line in result.not_checked))
 
 
 async def _audit_one(kube: PodClient, cluster: Object) -> Audit:

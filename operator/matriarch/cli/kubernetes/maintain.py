@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import time
 from collections.abc import AsyncIterator, Sequence
 
 from matriarch.cli.kubernetes.cluster import call, condition, get_cluster, poll
 from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.terminal import ProgressNotes, note, printable
-from matriarch.common.documents import from_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.maintenance.tasks import DRY_RUN, REQUEST
 from matriarch.kube.client import Kube, Object
+from matriarch.kube.maintenance_reports import read_report
 
 KIND = "MaintenanceSchedule"
 POLL_SECONDS = 1.0
@@ -43,7 +42,7 @@ def last_report(name: str, namespace: str | None) -> RunReport:
         schedule = await _find_schedule(kube, here, name) or {}
         if not (reports := (schedule.get("status") or {}).get("reports")):
             raise Refused(f"{name} has no maintenance report in namespace {here}.", reason="NotFound")
-        return await _read_report(kube, here, reports[0]["configMap"])
+        return await read_report(kube, here, reports[0]["configMap"])
 
     return call(work, namespace, interrupted="nothing was changed")
 
@@ -82,7 +81,7 @@ async def _wait(kube: Kube, namespace: str, name: str, request: str, timeout: fl
         ready = condition(schedule, "Ready")
         for report in status.get("reports") or ():
             if report.get("request") == request:
-                return await _read_report(kube, namespace, report["configMap"])
+                return await read_report(kube, namespace, report["configMap"])
         if request not in (status.get("handled"), _request_of(schedule)):
             raise Refused("Another request replaced this one before it started. Try again later.", reason="Conflict")
         if ready.get("reason") not in _WILL_RUN:
@@ -101,11 +100,3 @@ async def _withdraw(kube: Kube, namespace: str, name: str, request: str) -> None
 
 def _request_of(schedule: Object) -> str | None:
     return (schedule["metadata"].get("annotations") or {}).get(REQUEST)
-
-
-async def _read_report(kube: Kube, namespace: str, name: str) -> RunReport:
-    config_map = await kube.get("ConfigMap", namespace, name) or {}
-    try:
-        return from_document(RunReport, json.loads(config_map["data"]["report.json"]))
-    except (KeyError, ValueError):
-        raise Refused(f"The report in ConfigMap {name} was deleted or changed.", reason="NotFound") from None

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TypeVar, get_args
 
 from matriarch import __version__
-from matriarch.cli.serve import responses
+from matriarch.cli.serve import responses, reviews
 from matriarch.cli.serve.backups import SCHEDULE, Backups
 from matriarch.cli.serve.continuous import ContinuousBackup
 from matriarch.cli.serve.database import Database
@@ -35,6 +35,7 @@ from matriarch.web import models
 from matriarch.web.backend import NodeAction, Selection
 from matriarch.web.requests import ResourceRequest
 from matriarch.web.responses import timestamp
+from matriarch.web.reviews import MaintenanceReview, SecurityReview
 
 T = TypeVar("T")
 STATE_MAX_AGE = 1.0  # seconds
@@ -75,6 +76,7 @@ class LocalBackend:
         self._report = self._cached_read(source.report, ANALYSIS_MAX_AGE)
         self._forecasts = Cached(source.forecast, FORECAST_MAX_AGE, idle_factor=0)
         self._activity = self._cached_read(source.activity, STATE_MAX_AGE)
+        self._audit = self._cached_read(partial(reviews.security, settings.url, self.name), reviews.AUDIT_MAX_AGE)
         self._queries = {
             name: self._cached_read(partial(source.queries, seconds), ANALYSIS_MAX_AGE)
             for name, seconds in QUERY_RANGES.items()
@@ -245,6 +247,14 @@ class LocalBackend:
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
         self._require_own_cluster(selection)
         return await self._inspections[topic].get()
+
+    async def maintenance(self, selection: Selection) -> MaintenanceReview:
+        self._require_own_cluster(selection)
+        return await reviews.maintenance(self._settings.url)
+
+    async def audit(self, selection: Selection) -> SecurityReview:
+        self._require_own_cluster(selection)
+        return await self._audit.get()
 
     async def queries(self, selection: Selection, period: str) -> QueryList:
         self._require_own_cluster(selection)

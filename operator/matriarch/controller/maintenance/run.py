@@ -25,6 +25,7 @@ from matriarch.decide.maintenance.cluster_checks import RECENT_DRILL, Drills, ch
 from matriarch.decide.maintenance.log_review import LOG_TASKS, with_log_reviews
 from matriarch.decide.maintenance.report import RunReport, TaskResult, build_report, format_report
 from matriarch.decide.maintenance.reviews import REVIEWS, review
+from matriarch.decide.maintenance.stored_audit import KUBERNETES_HEADING
 from matriarch.decide.maintenance.tasks import of_kind
 from matriarch.decide.objects import rfc3339, status_of
 from matriarch.decide.waits import WaitState
@@ -141,7 +142,7 @@ async def _review(env: Env, cluster: Object, tasks: list[str]) -> list[TaskResul
     parts = [part for task in tasks if (part := check_cluster(task, cluster)) is not None]
     if security := of_kind(tasks, "security"):
         audit = await audit_cluster(env, cluster)
-        lines = (f"Findings in Kubernetes: {len(audit.findings)}.", *audit.not_checked)
+        lines = (f"{KUBERNETES_HEADING} {len(audit.findings)}.", *audit.not_checked)
         parts += [TaskResult(task, lines=lines, findings=audit.findings) for task in security]
     reviews = [task for task in tasks if task in REVIEWS]
     if not reviews or (cluster["spec"].get("monitoring") or {}).get("enabled") is False:

@@ -6,9 +6,10 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 from typing import Literal
 
-from matriarch.common.documents import to_document
+from matriarch.common.documents import from_document, to_document
 from matriarch.common.progress import size
 from matriarch.decide.maintenance.tasks import TASKS
 from matriarch.reports.insights import Finding
@@ -94,6 +95,39 @@ def build_report(
         summary=f"Dry run: {summary}" if dry_run else summary,
         gains=dict(gains),
         tasks=tasks,
+    )
+
+
+def parse_report(document: object) -> RunReport:
+    """Return a stored report. Raises ValueError if it is not valid, because users can edit its file or ConfigMap."""
+    report = from_document(RunReport, document)
+    try:
+        datetime.fromisoformat(report.finished_at)
+        _rebuilt(report, report.tasks)  # This uses the lines, gains and findings of every task.
+    except (TypeError, AttributeError) as error:
+        raise ValueError(f"not a valid report: {error}") from error
+    if any(task.outcome not in _OUTCOMES for task in report.tasks):
+        raise ValueError("not a valid report: a task has an unknown outcome")
+    return report
+
+
+def latest_results(newest_first: Iterable[RunReport]) -> tuple[RunReport, ...]:
+    """Reduce each report to the tasks that have not run since, so that a daily run does not hide a quarterly one."""
+    seen: set[tuple[str, str]] = set()
+    reports = []
+    for report in newest_first:
+        remaining = [task for task in report.tasks if (report.subject, task.name) not in seen]
+        seen.update((report.subject, task.name) for task in remaining)
+        if len(remaining) == len(report.tasks):
+            reports.append(report)
+        elif remaining:
+            reports.append(_rebuilt(report, remaining))
+    return tuple(reports)
+
+
+def _rebuilt(report: RunReport, tasks: Iterable[TaskResult]) -> RunReport:
+    return build_report(
+        report.subject, tasks, started_at=report.started_at, finished_at=report.finished_at, dry_run=report.dry_run
     )
 
 

@@ -18,6 +18,26 @@ MAX_PASSWORD_AGE = timedelta(days=365)
 MANY_FAILED_LOGINS = 100
 _MAX_LISTED_BACKUPS = 5
 
+OBJECT_FINDINGS = frozenset(
+    {
+        "failed-logins",
+        "missing-network-policy",
+        "old-password",
+        "open-network-policy",
+        "outdated-image",
+        "pinned-image",
+        "replicated-key",
+        "superuser-jobs",
+        "unchecked-secret-references",
+        "unencrypted-backups",
+        "unencrypted-shipping",
+        "unencrypted-storage",
+        "unencrypted-store",
+        "unprotected-table",
+    }
+)
+"""The IDs of all findings of this package. They separate these from the database's own in a maintenance report."""
+
 _ALWAYS_ENCRYPTED = {
     "pd.csi.storage.gke.io",
     "kubernetes.io/gce-pd",
@@ -44,7 +64,7 @@ def audit_objects(facts: SecurityFacts) -> Audit:
         return Audit.of(findings, notes)
     findings += [*_old_passwords(facts), *_failed_logins(facts), *_outdated_image(facts), *_superuser_jobs(facts)]
     if not facts.pods:
-        notes.append("Not checked: NetworkPolicies, images and failed logins. No Pod of the cluster was found.")
+        notes.append("Not checked: NetworkPolicies, images and failed logins. No Pod of the cluster could be read.")
     elif facts.network_policies is not None:
         findings += network_findings(facts.cluster["metadata"]["name"], facts.pods, facts.network_policies)
     return Audit.of(findings, notes)

@@ -27,9 +27,10 @@ from matriarch.web import models, responses
 from matriarch.web.backend import NodeAction, Selection
 from matriarch.web.callers import bearer, token_namespace
 from matriarch.web.errors import Unauthorized
-from matriarch.web.kubernetes import activity, backups, clusters, events, lookup, operations, recovery
+from matriarch.web.kubernetes import activity, backups, clusters, events, lookup, operations, recovery, reviews
 from matriarch.web.kubernetes.monitors import MonitorReader, Monitors, from_any_instance, query_text_access
 from matriarch.web.requests import ResourceRequest
+from matriarch.web.reviews import MaintenanceReview, SecurityReview
 
 T = TypeVar("T")
 WithText = TypeVar("WithText", Report, QueryList)
@@ -219,6 +220,15 @@ class KubernetesBackend:
 
     async def inspect(self, selection: Selection, topic: Topic) -> Inspection:
         return await self._read(Inspection, selection, f"/v1/inspect/{topic}")
+
+    async def maintenance(self, selection: Selection) -> MaintenanceReview:
+        async with self._listing(selection) as (kube, namespace, name):
+            return await reviews.maintenance(kube, await lookup.get_resource(kube, "DatabaseCluster", namespace, name))
+
+    async def audit(self, selection: Selection) -> SecurityReview:
+        async with self._listing(selection) as (kube, namespace, name):
+            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            return await reviews.security(kube, cluster, self.monitors.metrics)
 
     async def _read(self, kind: type[T], selection: Selection, path: str) -> T:
         cluster = await self._get_cluster(selection)

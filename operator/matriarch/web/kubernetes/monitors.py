@@ -31,6 +31,7 @@ from matriarch.web.kubernetes import clusters
 T = TypeVar("T")
 CONNECT_TIMEOUT = 3.0  # seconds
 TIMEOUT = 20.0  # seconds
+METRICS_TIMEOUT = 5.0  # seconds; an audit waits for each member of a cluster in turn
 MAX_RESPONSE = 4 << 20  # bytes
 SLOTS = 16  # concurrent calls; with MAX_RESPONSE this bounds memory
 
@@ -65,6 +66,9 @@ class MonitorReader(Protocol):
         instance: str | None = None,
     ) -> T:
         """Return the document at `path` of an instance's monitor, by default the primary's. Raises MatriarchError."""
+
+    async def metrics(self, pod: Object) -> str:
+        """Return the metrics of the monitor in a Pod. Raises MatriarchError."""
 
 
 async def from_any_instance(cluster: Object, read: Callable[[str], Awaitable[T]]) -> T:
@@ -127,6 +131,20 @@ class Monitors:
         except (ValueError, KeyError, TypeError, RecursionError):
             raise _unavailable(instance, "sent an invalid or oversized response") from None
         raise _unavailable(instance, f"reports: {message.rstrip('.')}")
+
+    async def metrics(self, pod: Object) -> str:
+        instance = pod["metadata"]["name"]
+        host = pod_host(status_of(pod).get("podIP") or "", allow_loopback=self.allow_loopback)
+        if host is None:
+            raise Unavailable("the Pod is not running")
+        try:
+            async with self.slots, asyncio.timeout(METRICS_TIMEOUT):
+                status, body = await self._get(pod, instance, host, "/metrics", None)
+        except (aiohttp.ClientError, OSError, ValueError):
+            raise Unavailable("the monitor is not reachable") from None
+        if status != 200:
+            raise Unavailable(f"the monitor is not reachable: HTTP status {status}")
+        return body.decode(errors="replace")
 
     def _locate(self, cluster: Object, chosen: str | None) -> tuple[str, str]:
         target = chosen or clusters.leader(cluster)

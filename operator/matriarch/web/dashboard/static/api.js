@@ -23,6 +23,8 @@ export const backups = (cluster) => poll(clusterPath("backup", cluster, { action
 export const backupHealth = (cluster) => poll(clusterPath("backup", cluster, { action: "health" }), 15_000);
 export const recovery = (cluster) => poll(clusterPath("recovery", cluster), 5000);
 export const migrations = (cluster) => poll(clusterPath("migrations/status", cluster), 5000);
+export const maintenance = (cluster) => poll(clusterPath("maintenance", cluster), 30_000);
+export const audit = (cluster) => poll(clusterPath("audit", cluster), 60_000);
 export const events = (cluster) => poll(clusterPath("events", cluster), 5000);
 export const operation = ({ watch }) => poll(watch, 1000);
 

@@ -23,6 +23,7 @@ import { forecastsPage } from "./pages/forecasts.js";
 import { migrationsPage } from "./pages/migrations.js";
 import { overviewPage } from "./pages/overview.js";
 import { queriesPage } from "./pages/queries.js";
+import { reviewsPage } from "./pages/reviews.js";
 import { signOut } from "./pages/sign-in.js";
 import { tablesPage } from "./pages/tables.js";
 
@@ -36,6 +37,7 @@ const CLUSTER_PAGES = new Map([
   ["forecasts", forecastsPage],
   ["backups", backupsPage],
   ["migrations", migrationsPage],
+  ["reviews", reviewsPage],
   ["events", eventsPage],
   ["connect", connectPage],
 ]);

@@ -24,13 +24,31 @@ export function findingKey({ id, database, subject }) {
 }
 
 export function findingKind({ id }) {
-  return id === "n-plus-one" ? "N+1 queries" : format.words(id);
+  return id === "n-plus-one" ? "N+1 queries" : format.words(id).replace(/\btls\b/i, "TLS");
 }
 
-export function findingHeadline(finding) {
+function findingHeadline(finding) {
   const { severity, database, basis, title } = finding;
   const kind = [findingKind(finding), basis, database].filter(Boolean).join(" · ");
   return [badge(severity, format.words(severity)), h("div", h("strong", title), h("p.muted", kind)), icon("chevron")];
+}
+
+/** The number of findings of each severity, each followed by a separator. */
+export function findingCounts(findings) {
+  return [...Map.groupBy(findings, ({ severity }) => severity)].map(
+    ([severity, group]) =>
+      `${severity === "warning" ? format.plural(group.length, severity) : `${group.length} ${severity}`} · `,
+  );
+}
+
+/** A headline that expands to the details. `extra` is shown below the query. */
+export function expandableFinding(finding, open, extra) {
+  return h(
+    "details.finding",
+    { open },
+    h("summary.summary-line", findingHeadline(finding)),
+    h("div.finding-body.stack", findingDetails(finding, extra)),
+  );
 }
 
 export function findingSummary(cluster, finding) {

@@ -13,6 +13,7 @@ const PATHS = {
   forecasts: "M1.5 12.5l4-4 3 2.5 6-7M10.5 4h4v4",
   backups: "M2 3h12v3H2zM3 6v7h10V6M6.5 8.75h3",
   migrations: "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3",
+  reviews: "M5.5 3H3v11h10V3h-2.5M5.5 1.75h5v2.5h-5zM5.75 9l1.75 1.75 3-3.5",
   events: `${CIRCLE}M8 4.5V8l2.5 1.5`,
   connect: "M6 1.5V5M10 1.5V5M4 5h8v2.5a4 4 0 0 1-8 0zM8 11.5v3",
   database: "M3 4c0-2.7 10-2.7 10 0S3 6.7 3 4v8c0 2.7 10 2.7 10 0V4M3 8c0 2.7 10 2.7 10 0",

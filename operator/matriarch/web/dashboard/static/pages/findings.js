@@ -2,11 +2,10 @@
 
 import * as api from "../api.js";
 import { card, time } from "../components/basics.js";
-import { findingDetails, findingHeadline, findingKey, noFindings, queryTextNotice } from "../components/finding.js";
+import { expandableFinding, findingCounts, findingKey, noFindings, queryTextNotice } from "../components/finding.js";
 import { notesCard, skippedCard } from "../components/skipped.js";
 import { withData } from "../components/states.js";
 import { h } from "../core/dom.js";
-import * as format from "../core/format.js";
 import { clusterLink } from "../core/router.js";
 
 // The key of the finding that each report shows expanded at first. It is fixed, so that a refresh collapses nothing.
@@ -25,20 +24,13 @@ export function findingsPage({ cluster, params }) {
       queryTextNotice(report, cluster),
       card(
         "Findings",
-        h("span.muted", counts(report.findings), "checked ", time(report.time * 1000)),
+        h("span.muted", findingCounts(report.findings), "checked ", time(report.time * 1000)),
         items.length ? h("ul.list", items) : noFindings(report),
       ),
       skippedCard(report.skipped),
       notesCard(report.notes.slice(0, report.notes.length - report.skipped.length)), // the rest repeat `skipped`
     ];
   });
-}
-
-function counts(findings) {
-  return [...Map.groupBy(findings, ({ severity }) => severity)].map(
-    ([severity, group]) =>
-      `${severity === "warning" ? format.plural(group.length, severity) : `${group.length} ${severity}`} · `,
-  );
 }
 
 function findingItem(cluster, report, finding, open) {
@@ -48,14 +40,5 @@ function findingItem(cluster, report, finding, open) {
   const link =
     (hasStatistics && linkTo("queries", finding.queryId, "Show its statistics")) ||
     (statementId && linkTo("activity", statementId, "Show it in Activity"));
-  return h(
-    "li",
-    { key: findingKey(finding) },
-    h(
-      "details.finding",
-      { open },
-      h("summary.summary-line", findingHeadline(finding)),
-      h("div.finding-body.stack", findingDetails(finding, link)),
-    ),
-  );
+  return h("li", { key: findingKey(finding) }, expandableFinding(finding, open, link));
 }
