@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,6 +13,7 @@ from dev.host import DevError
 from dev.servers import apiserver
 from tests.apiserver.backup_world import world
 from tests.apiserver.cluster_world import definitions
+from tests.plain_logs import with_python_objects
 
 __all__ = ["definitions", "world"]
 
@@ -33,6 +35,15 @@ def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[apiserver.A
 def kubectl(api_server: apiserver.ApiServer) -> Kubectl:
     """kubectl as an administrator of the server."""
     return Kubectl(api_server.kubeconfig)
+
+
+@pytest.fixture(autouse=True)
+def _plain_log(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+    """Fail any test in which the controller logs a Python object. Its log includes every Event."""
+    caplog.set_level(logging.INFO, logger="matriarch")
+    yield
+    own = [record for record in caplog.get_records("call") if record.name.startswith("matriarch")]
+    assert with_python_objects(record.getMessage() for record in own) == []
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -16,7 +16,8 @@ class EventReporter:
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
-        self._recorder = Recorder(instance.kube, "matriarch-agent", instance=instance.env.node)
+        # The agent logs what it does by itself.
+        self._recorder = Recorder(instance.kube, "matriarch-agent", instance=instance.env.node, logs=False)
 
     async def info(self, reason: str, message: str) -> None:
         """Record a Normal Event."""

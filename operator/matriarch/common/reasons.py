@@ -32,6 +32,7 @@ class Reason(enum.StrEnum):
     CREDENTIALS_REFUSED = "CredentialsRefused"
     STORE_REFUSED = "StoreRefused"  # the store rejects the request for another reason
     STORE_OVERWRITES = "StoreOverwrites"  # the store ignores the conditional writes that prevent overwrites
+    EXPIRY_FAILED = "ExpiryFailed"  # the store can be read, but rejects a deletion
     CLOCK_SKEWED = "ClockSkewed"
     PREFIX_OWNED_BY_ANOTHER = "PrefixOwnedByAnother"
     BACKUP_NOT_FOUND = "BackupNotFound"

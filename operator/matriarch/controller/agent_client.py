@@ -285,5 +285,5 @@ async def read_body(response: aiohttp.ClientResponse, limit: int = _MAX_RESPONSE
 
 def _message(parsed: object) -> str:
     if isinstance(parsed, dict):
-        return str(parsed.get("message") or parsed.get("reason") or parsed)
-    return str(parsed)
+        return str(parsed.get("message") or parsed.get("reason") or json.dumps(parsed))
+    return parsed if isinstance(parsed, str) else json.dumps(parsed)

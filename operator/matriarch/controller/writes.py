@@ -75,6 +75,18 @@ async def record_verdict(env: Env, resource: Object, verdict: Verdict) -> None:
     await env.recorder.record(resource, verdict.reason, verdict.message, kind="Warning" if is_stalled else "Normal")
 
 
+async def record_backup_start(env: Env, backup: Object) -> None:
+    message = f"The backup of {backup['spec']['cluster']} has started."
+    await env.recorder.record(backup, "BackupStarted", message, kind="Normal")
+
+
+async def record_restore_start(env: Env, restore: Object) -> None:
+    spec = restore["spec"]
+    preposition = "of" if "inPlace" in spec else "into"
+    message = f"The restore {preposition} {spec['target']['cluster']} has started."
+    await env.recorder.record(restore, "RestoreStarted", message, kind="Normal")
+
+
 def write_refused(error: MatriarchError) -> Verdict:
     """Return the verdict that explains a step rejected by the API server or by a check. The step is retried."""
     if isinstance(error, Forbidden):

@@ -4,6 +4,8 @@ There is one Event per object, type, reason and message, and a repeat increments
 API error to the caller. The same Event is written at most every `INTERVAL` seconds, and repeats in between are added to
 the next write. An Event that cannot be written in time is retried later, because the Events from an outage are the ones
 that users look for.
+
+Events expire after an hour, so each one is also logged.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, NotFound
 
 INTERVAL = 10.0  # seconds
+LOG_INTERVAL = 300.0  # seconds before a repeated Event is logged again
 WRITE_TIMEOUT = 10.0  # seconds per request, so that an unresponsive webhook does not block the caller for long
 RETRY_DELAYS = (1.0, 5.0, 30.0, 120.0, 600.0)  # seconds before each retry
 _MAX_PENDING_RETRIES = 100  # maximum Events awaiting a retry; any more are dropped until they recur
@@ -35,12 +38,14 @@ class _Seen:
     count: int
     pending: int
     written: float
+    logged: float = float("-inf")
 
 
 class Recorder:
     """Writes Events as `component` (for example `matriarch-controller`)."""
 
-    def __init__(self, kube: Kube, component: str, *, instance: str = "") -> None:
+    def __init__(self, kube: Kube, component: str, *, instance: str = "", logs: bool = True) -> None:
+        self._logs = logs
         self._kube = kube
         self._source = {"component": component, **({"host": instance} if instance else {})}
         self._seen: OrderedDict[str, _Seen] = OrderedDict()
@@ -54,6 +59,10 @@ class Recorder:
         self._seen.move_to_end(key)
         while len(self._seen) > _MAX_CACHED:
             self._seen.popitem(last=False)
+        if self._logs and time.monotonic() - seen.logged >= LOG_INTERVAL:
+            seen.logged = time.monotonic()
+            subject = "{kind} {namespace}/{name}".format_map(event["involvedObject"])
+            log.log(logging.WARNING if kind == "Warning" else logging.INFO, "%s: %s", subject, event["message"])
         seen.pending += 1
         if time.monotonic() - seen.written < INTERVAL:
             return

@@ -211,7 +211,12 @@ class Leadership:
                     else:
                         return
         except (ApiError, Unavailable, TimeoutError) as e:
-            log.warning("cannot release the Lease %s/%s, so it will expire instead: %r", self._namespace, self._name, e)
+            log.warning(
+                "cannot release the Lease %s/%s, so it will expire instead: %s",
+                self._namespace,
+                self._name,
+                str(e) or "timed out",
+            )
 
     async def _clear_holder(self, lease: Object | None) -> None:
         """Release the Lease if this process holds it. Raises Conflict if it has changed since `lease` was read."""

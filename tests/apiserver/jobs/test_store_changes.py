@@ -153,7 +153,7 @@ async def test_outage_counts_from_the_second_check_until_the_store_responds(worl
     assert status_and_reason(await complete_check(world), "BackupHealthy") == HEALTHY
 
 
-@pytest.mark.parametrize("reason", ["ExpiryFailed", Reason.INTERNAL])
+@pytest.mark.parametrize("reason", [Reason.EXPIRY_FAILED, Reason.INTERNAL])
 async def test_failure_that_a_restore_would_not_meet_leaves_backups_healthy(world: World, reason: str) -> None:
     await create_checked_cluster(world)
     for _ in range(3):

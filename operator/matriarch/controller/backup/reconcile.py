@@ -33,7 +33,7 @@ from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.topology import backups as topology_backups
-from matriarch.controller.writes import apply_status
+from matriarch.controller.writes import apply_status, record_backup_start
 from matriarch.decide.backup.backup_source import BackupSource
 from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, plan_backup, refused
 from matriarch.decide.jobs import JobDependency, Phase
@@ -273,7 +273,7 @@ async def _write(env: Env, backup: Object, status: Object, *, exclusive: bool) -
 async def _record_events(env: Env, backup: Object, plan: BackupPlan) -> None:
     """Record an Event when the backup starts, completes, fails or is blocked."""
     if plan.begin:
-        await env.recorder.record(backup, "BackupStarted", "The backup has started.", kind="Normal")
+        await record_backup_start(env, backup)
     elif plan.phase is Phase.COMPLETE:
         await env.recorder.record(backup, "BackupComplete", plan.verdict.message, kind="Normal")
     elif plan.phase is Phase.FAILED or (

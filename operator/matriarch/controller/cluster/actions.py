@@ -27,6 +27,7 @@ from matriarch.controller.cluster.objects.drift import has_stale_pooler_entries
 from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.queue import Key
+from matriarch.decide.cluster.action_text import describe_action
 from matriarch.decide.cluster.actions import (
     Action,
     AdoptPod,
@@ -73,8 +74,8 @@ log = logging.getLogger(__name__)
 
 async def execute_action(action: Action, view: ClusterView, env: Env, memory: SavedState) -> SavedState:
     namespace = view.blueprint.namespace
-    if not isinstance(action, RecordEvent | Apply):
-        log.info("%s/%s: %s", namespace, view.blueprint.name, action)
+    if sentence := describe_action(action):
+        log.info("DatabaseCluster %s/%s: %s", namespace, view.blueprint.name, sentence)
     match action:
         case Apply(ref):
             await _apply(view.wanted[ref], ref, view, env)

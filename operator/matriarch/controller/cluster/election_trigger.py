@@ -51,7 +51,14 @@ async def ask_for_election(key: Key, env: Env) -> float | None:
     if credentials is None:
         return None
     reason = f"{lease.holder.instance}: {cause}"
-    log.info("%s/%s: asking %s for an election: %s", key.namespace, key.name, ", ".join(sorted(others)), reason)
+    log.info(
+        "DatabaseCluster %s/%s: Asking %s to elect a primary instead of %s, because %s.",
+        key.namespace,
+        key.name,
+        ", ".join(sorted(others)),
+        lease.holder.instance,
+        cause,
+    )
     calls = (env.agents.elect(credentials, name, p.ip, reason) for name, p in others.items())
     for problem in await asyncio.gather(*calls, return_exceptions=True):
         if isinstance(problem, MatriarchError):

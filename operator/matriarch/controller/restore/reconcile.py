@@ -27,7 +27,7 @@ from matriarch.controller.restore.status import restore_status
 from matriarch.controller.restore.view import RestoreView
 from matriarch.controller.sqlite.restore import release_volume
 from matriarch.controller.topology import restore as topology_restore
-from matriarch.controller.writes import apply_status
+from matriarch.controller.writes import apply_status, record_restore_start
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import status_of
 from matriarch.decide.restore import later_writes
@@ -136,6 +136,8 @@ def _step_states(status: RestoreStatus) -> list[str]:
 
 async def _record_events(env: Env, view: RestoreView, status: RestoreStatus, plan: RestorePlan) -> None:
     resource = view.resource
+    if plan.phase is Phase.RUNNING and view.facts.phase is not Phase.RUNNING:
+        await record_restore_start(env, resource)
     if plan.phase is Phase.FAILED:
         await env.recorder.record(resource, plan.verdict.reason, plan.verdict.message, kind="Warning")
     elif plan.phase is Phase.COMPLETE:

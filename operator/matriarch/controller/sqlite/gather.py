@@ -138,5 +138,5 @@ async def _read_report(pod: Pod | None, blueprint: Blueprint, env: Env) -> Repor
             ):
                 return decode(Report, json.loads(await read_body(response)))
     except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
-        log.debug("%s/%s: no report from the Pod: %r", blueprint.namespace, blueprint.name, error)
+        log.debug("%s/%s: no report from the Pod: %s", blueprint.namespace, blueprint.name, str(error) or "timed out")
         return None

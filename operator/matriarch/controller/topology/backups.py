@@ -27,7 +27,7 @@ from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.operations import admission
 from matriarch.controller.topology import restore_point
-from matriarch.controller.writes import apply_status, record_verdict
+from matriarch.controller.writes import apply_status, record_backup_start, record_verdict
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.plan import queue_verdict
 from matriarch.decide.backup.schedule import run_name
@@ -188,6 +188,8 @@ async def _record(backup: Object, status: Object, verdict: Verdict | None, env: 
     status |= one_shot_status(backup, phase, verdict, env.now())
     if status != status_of(backup):
         await apply_status(env, backup, status)
+    if phase is Phase.RUNNING and status_of(backup).get("phase") != phase:
+        await record_backup_start(env, backup)
     if phase.over:
         event = replace(verdict, reason="BackupComplete") if phase is Phase.COMPLETE else verdict
         await record_verdict(env, backup, event)

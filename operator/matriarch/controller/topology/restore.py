@@ -23,7 +23,7 @@ from matriarch.controller.topology.backups import part_of
 from matriarch.controller.topology.recovery import shard_restore
 from matriarch.controller.topology.recovery.sources import Sources, choose_sources
 from matriarch.controller.topology.restored_members import EMPTY_SHARDS
-from matriarch.controller.writes import apply_status, record_verdict
+from matriarch.controller.writes import apply_status, record_restore_start, record_verdict
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import condition_of, rfc3339, status_of
 from matriarch.decide.restore.facts import RestoreStep
@@ -192,6 +192,8 @@ async def record_status(resource: Object, status: Object, verdict: Verdict, env:
     """Write the status and the final Event, and return the seconds until the next reconcile."""
     phase = {Readiness.READY: Phase.COMPLETE, Readiness.STALLED: Phase.FAILED}.get(verdict.readiness, Phase.RUNNING)
     status = {"startedAt": rfc3339(env.now()), **status, **one_shot_status(resource, phase, verdict, env.now())}
+    if phase is Phase.RUNNING and status_of(resource).get("phase") != phase:
+        await record_restore_start(env, resource)
     if phase.over:
         event = replace(verdict, reason="RestoreComplete") if phase is Phase.COMPLETE else verdict
         await record_verdict(env, resource, event)

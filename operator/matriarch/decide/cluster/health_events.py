@@ -64,7 +64,7 @@ def health_events(before: Manifest, after: Manifest, types: Iterable[str]) -> li
         elif _is_good(new) and (_is_bad(old) or old.get("status") == "Unknown"):  # a fault can end by way of Unknown
             events.append(RecordEvent("Healthy", _describe(new)))
         elif _is_bad(old) and not new and not is_stopped:
-            events.append(RecordEvent("Healthy", f"{kind} ({old['reason']}) is no longer reported."))
+            events.append(RecordEvent("Healthy", f"{kind} has cleared. It had reported: {old.get('message', '')}"))
     return events
 
 
@@ -90,4 +90,5 @@ def _is_good(condition: StoredCondition) -> bool:
 
 
 def _describe(condition: StoredCondition) -> str:
-    return f"{condition['type']} is {condition['status']} ({condition['reason']}): {condition.get('message', '')}"
+    reason = "" if condition["reason"] == "SeeMessage" else f" ({condition['reason']})"
+    return f"{condition['type']} is {condition['status']}{reason}: {condition.get('message', '')}"

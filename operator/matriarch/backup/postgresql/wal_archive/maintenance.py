@@ -18,6 +18,7 @@ from matriarch.backup.postgresql.wal_archive.point_records import expire_records
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable, base_of, restorable
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.decide.restore.wal_gaps import WalGap
@@ -89,7 +90,7 @@ def _deleting() -> Iterator[None]:
     try:
         yield
     except Refused as error:
-        raise Refused(str(error), reason="ExpiryFailed") from error
+        raise Refused(str(error), reason=Reason.EXPIRY_FAILED) from error
 
 
 def _without_locked_bases(contents: Restorable) -> Restorable:
