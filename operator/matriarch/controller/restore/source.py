@@ -180,7 +180,7 @@ async def _choose_scheduled(restore: Restore, name: str, backups: list[Object], 
     is_ambiguous = target is not None and target.time is None and target.to != "immediate"
     if source.verdict is None and not has_started and is_ambiguous:
         source = replace(source, verdict=_replaced_since(newest, source.cluster))
-    if source.verdict is None and chosen is None and target is None:
+    if source.verdict is None and chosen is None and target is None and not source.physical:
         source = replace(source, verdict=await _emptied(newest, env))
     if job_chooses:  # It may choose a different backup, so the size is unknown until the check reports it.
         return replace(source, backup=chosen or "latest", manifest_sha256=None, size=0)
