@@ -7,6 +7,9 @@ from datetime import datetime
 
 from matriarch.common.errors import MatriarchError
 
+BASE_SCHEDULE = "continuous"
+"""The schedule's name in the manifests of PostgreSQL's base backups. Their retention deletes no others."""
+
 
 @dataclass(frozen=True, slots=True)
 class Failure:

@@ -100,7 +100,7 @@ class RestoreOptions(StoreOptions):
     ] = None
     folder: Annotated[
         Path | None,
-        typer.Option("--scratch", "--folder", help="Directory with space for the whole backup, for --table."),
+        typer.Option("--scratch", "--folder", help="Directory with space for the whole backup, for --table or PITR."),
     ] = None
     skip_safety_backup: Annotated[
         bool,

@@ -98,16 +98,12 @@ RESTORE_TABLES: Mapping[str, str] = rejected(
 )
 """Options that `matriarch restore --table T` rejects."""
 
-_PHYSICAL_ONLY = (
-    "requires a physical backup and --to-directory or --table. A logical backup has no point-in-time recovery."
-)
 
 RESTORE_TO: Mapping[str, str] = {
     "new": "--as requires NAME, in Kubernetes. With --store, --to sets the destination.",
     "skip_safety_backup": "--skip-safety-backup requires NAME, in Kubernetes. With --to, no safety backup "
     "is made, and replaced databases are kept unless you add --drop-old.",
     "application": "--application requires NAME, in Kubernetes. With --to, stop the application yourself first.",
-    **rejected(_PHYSICAL_ONLY, *_TARGETS),
 }
 """Options that `matriarch restore --store S --to URL` rejects."""
 

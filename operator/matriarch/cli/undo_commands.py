@@ -22,18 +22,23 @@ def undo_command(entry: ListedTransaction, options: UndoOptions) -> str | None:
         arguments = f"--since {entry.committed} --until {entry.until} {tables} --all"
     else:
         arguments = f"--transaction {entry.id}"
-    return f"matriarch undo {_target_arguments(options, '--url')} {arguments}"
+    return _join("matriarch undo", _target_arguments(options, "--url"), arguments)
 
 
 def restore_command(entry: ListedTransaction, options: UndoOptions) -> str:
     """Return the command that restores the entry's tables, or else everything, as they were just before it."""
     if tables := _table_arguments(entry):
-        arguments = f"{_target_arguments(options, '--to')} {tables} --into-schema before_{entry.id}"
+        arguments = _join(_target_arguments(options, "--to"), tables, f"--into-schema before_{entry.id}")
     elif options.name:
         arguments = f"{_target_arguments(options, None)} --from latest --as {options.name}-restored"
     else:
-        arguments = f"{_target_arguments(options, None)} --to-directory before_{entry.id}"
+        arguments = _join(_target_arguments(options, None), f"--to-directory before_{entry.id}")
     return f"matriarch restore {arguments} --target-lsn {entry.lsn}"
+
+
+def _join(*parts: str) -> str:
+    """In a project, no argument selects the database or the store."""
+    return " ".join(filter(None, parts))
 
 
 def _table_arguments(entry: ListedTransaction) -> str | None:

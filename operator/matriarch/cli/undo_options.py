@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.options import Name, Namespace, StoreOptions, WorkTimeout
+from matriarch.cli.options import Name, Namespace, StoreOptions, WorkTimeout, Yes
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
@@ -35,6 +35,7 @@ class UndoOptions(StoreOptions):
     ] = None
     apply: Annotated[bool, typer.Option("--apply", help="Revert, after creating a restore point.")] = False
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Change nothing. This is the default.")] = False
+    yes: Yes = False
     skip_conflicts: Annotated[
         bool, typer.Option("--skip-conflicts", help="Leave conflicting values as they are, and revert the rest.")
     ] = False

@@ -8,7 +8,7 @@ from itertools import islice, repeat
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.emptied import Emptying, find_current_emptying
+from matriarch.decide.backup.emptied import Emptying, RowCount, find_current_emptying
 from matriarch.repository.catalog import BackupFilter, every_backup
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.history import Located
@@ -47,6 +47,17 @@ def read_emptying(
     return current_emptying(
         replace(manifest, databases=read_tags(store, manifest, keys)) for store, manifest in backups
     )
+
+
+def read_emptying_at(
+    state: RowCount, history: Iterable[Located], among: BackupFilter, keys: tuple[Kek, ...]
+) -> Emptying | None:
+    """Return the emptying that a state after all backups is part of, such as the end of a WAL archive."""
+    counts = [state]
+    for store, manifest in islice((located for located in history if among(*located)), SEARCHED_BACKUPS):
+        if (count := manifest.row_count) is not None:
+            counts.append(replace(count, databases=read_tags(store, manifest, keys) or frozenset()))
+    return find_current_emptying(counts)
 
 
 def current_emptying(newest_first: Iterable[Manifest]) -> Emptying | None:

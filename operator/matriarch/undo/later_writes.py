@@ -31,7 +31,7 @@ async def load_later_writes(session: Session, source: RecoverySource, blocks: Bl
     subtransactions that are undos or have been undone, whose deleted rows may be back.
     """
     source.tracker.step("Searching")
-    newest = await live.archive_current_wal(session)
+    newest = await live.archive_current_wal(session, source)
     facts = await live.read_live_facts(session)
     reversals = {xid % XID_WRAP for xid in await live.undos_and_undone(session)}
     await session.execute(_TABLES)

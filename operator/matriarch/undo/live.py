@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 import asyncpg
 
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -64,8 +65,8 @@ async def superuser_session(server: Server, database: str | None = None) -> Asyn
     async with server.session(database or server.database or "postgres", name="matriarch undo") as session:
         if await session.fetchval("SHOW is_superuser") != "on":
             raise Refused(
-                "Undo needs a superuser's URL, because it reads all databases' WAL and suspends triggers. "
-                "`matriarch restore --table` copies old rows beside the live ones instead.",
+                "Undo needs a superuser's URL, because it reads all databases' WAL and suspends triggers. Give one "
+                "with --url. `matriarch restore --table` copies old rows beside the live ones instead.",
                 reason=Reason.PERMISSION_DENIED,
             )
         if (major := session.get_server_version().major) < 17:
@@ -98,9 +99,12 @@ async def read_live_facts(session: Session) -> LiveFacts:
     )
 
 
-async def archive_current_wal(session: Session) -> int:
+async def archive_current_wal(session: Session, source: RecoverySource) -> int:
     """Close the current segment, wait a limited time for the archiver, and return the segment's number."""
     name = await session.fetchval("SELECT pg_walfile_name(pg_switch_wal() - 1)")
+    if source.archive_now is not None:
+        await source.archive_now()
+        return segment_start(name) // SEGMENT_SIZE
     waiting = """SELECT count(*) FROM pg_ls_archive_statusdir()
                  WHERE name LIKE '%.ready' AND left(name, 24) COLLATE "C" <= $1"""
     deadline = time.monotonic() + ARCHIVE_WAIT

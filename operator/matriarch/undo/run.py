@@ -97,7 +97,7 @@ async def list_transactions(server: Server, source: RecoverySource, request: Lis
         source.tracker.step("Archiving")
         async with live.superuser_session(server) as session:
             facts = await live.read_live_facts(session)
-            newest = await live.archive_current_wal(session)
+            newest = await live.archive_current_wal(session, source)
         source.tracker.step("Searching")
         wal = await in_thread(lambda: ArchivedWal(source, facts, folder))
         reader = CommitReader(wal, request, folder)
@@ -135,7 +135,7 @@ async def undo(
                 await live.require_committed(session, target)
                 if await live.is_undone(session, str(target)):
                     return UndoResult(outcome="AlreadyUndone", transaction=target), ()
-            newest = await live.archive_current_wal(session)
+            newest = await live.archive_current_wal(session, source)
         source.tracker.step("Searching")
         wal = await in_thread(lambda: ArchivedWal(source, facts, folder))
         if isinstance(target, int):

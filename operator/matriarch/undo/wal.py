@@ -62,8 +62,8 @@ class ArchivedWal:
             self._list_earlier()
         if not self.stored:
             raise Refused(
-                f"{store.address} has no WAL archive of this server, which undo needs. `matriarch restore --table` "
-                "also works with other backups.",
+                f"{store.address} has no WAL archive of this server, which undo needs. Without Kubernetes, "
+                "`matriarch serve --continuous` keeps one. `matriarch restore --table` also works with other backups.",
                 reason=Reason.WAL_MISSING,
             )
         require_tool("pg_waldump", live.major)

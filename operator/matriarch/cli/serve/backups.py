@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from functools import cache, partial
 from typing import Any
 
+from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.survivors import checked_retention
 from matriarch.cli.project.handover import hand_over
@@ -17,7 +18,7 @@ from matriarch.cli.project.stale_database import require_current_database
 from matriarch.cli.serve.database import Database, refuse_options
 from matriarch.cli.serve.operations import Operation, Operations
 from matriarch.cli.serve.settings import NO_KEY, Settings
-from matriarch.cli.serve.store_reader import StoreReader
+from matriarch.cli.serve.store_reader import StoreContents, StoreReader
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.backups.notification import Assess, BackupReport, Notifier
@@ -43,6 +44,7 @@ from matriarch.repository.catalog import only_other_databases
 from matriarch.repository.emptied import current_emptying
 from matriarch.repository.history import History, Located, merge
 from matriarch.repository.inventory import StoredBackup
+from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
@@ -225,6 +227,7 @@ class Backups:
             open_folder = cache(partial(open_store, stop=operation.stop))
             if target is None and options["backupId"] == "latest":
                 operation.tracker.warnings += await check_latest(store.spec, open_folder, url, store.own.includes)
+                operation.tracker.warnings += _later_writes(await store.contents.get(), manifest)
             folder = await in_thread(lambda: generations.locate(store.spec, open_folder, task.backup))
             transfer = self._transfer(operation, open_folder(store.spec.below(folder or "")))
             state = None
@@ -290,11 +293,20 @@ class Backups:
             )
 
 
+def _later_writes(contents: StoreContents, restored: Manifest) -> list[str]:
+    until = contents.archived_until
+    if until is None or until <= names.parse_timestamp(restored.body.started):
+        return []
+    command = f"matriarch restore --target-time {names.timestamp(until)}"
+    return [f"The WAL archive has later writes than this backup. To get them, run `{command}`."]
+
+
 def _candidates_for_latest(
     stored: Sequence[tuple[StoreReader, StoredBackup]],
 ) -> list[tuple[StoreReader, StoredBackup]]:
     """Return the backups of this database. Raises Refused if their newest is not the obvious one to restore."""
     own = [(store, backup) for store, backup in stored if backup.id in store.own_ids]
+    own = [pair for pair in own if pair[1].manifest.body.schedule != BASE_SCHEDULE] or own
     if not own:
         raise only_other_databases()
     newest_store, _ = own[0]

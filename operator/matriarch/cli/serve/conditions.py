@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.cli.serve.database import Probe
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.settings import NO_KEY, BackupPolicy
@@ -24,6 +25,7 @@ from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.names import parse_timestamp
 from matriarch.web import models
 
+_MAX_ARCHIVE_AGE = timedelta(minutes=5)
 _CLOSED_BY_IMPORT = (
     "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
     "one on its own, run: SET default_transaction_read_only = off; and then CALL matriarch_import.reopen();"
@@ -48,7 +50,8 @@ class StoreFacts:
 def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> bool:
     """Return whether the store has no good backup from after the schedule was last due."""
     due = policy.last_run(now)
-    is_current = due is None or any(parse_timestamp(newest.body.finished) >= due for newest in contents.good[:1])
+    scheduled = [manifest for manifest in contents.good if manifest.body.schedule != BASE_SCHEDULE]
+    is_current = due is None or any(parse_timestamp(newest.body.finished) >= due for newest in scheduled[:1])
     return contents.readable and not is_current
 
 
@@ -118,6 +121,16 @@ def backed_up_until(stores: Sequence[StoreContents]) -> datetime | None:
         if backup.is_good and (backup.opens or (backup.manifest.body.encryption is None and not contents.has_key))
     ]
     return max(starts, default=None)
+
+
+def archive_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: datetime) -> Iterator[Condition]:
+    """Judge a WAL archive that another process keeps. That advances even while the database is idle."""
+    allowed = max(_MAX_ARCHIVE_AGE, timedelta(seconds=3 * policy.sync_interval))
+    for contents in stores:
+        until = contents.archived_until
+        if contents.readable and (until is None or now - until > allowed):
+            state = f"ends at {rfc3339(until)}" if until else "has no base backup yet"
+            yield Condition("Shipping", "False", "NotArchiving", f"Continuous backups are on, but the archive {state}.")
 
 
 def availability_condition(address: str, result: Probe | MatriarchError) -> Condition:

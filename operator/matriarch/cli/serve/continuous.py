@@ -13,7 +13,7 @@ from matriarch.backup.continuous import ContinuousState, Failure
 from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.database import Database
 from matriarch.cli.serve.settings import Settings
-from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.errors import MatriarchError
 
 POLL_SECONDS = 1.0
 RESTART_SECONDS = 30.0
@@ -38,7 +38,9 @@ def _create_worker(settings: Settings, database: Database, backups: Backups) -> 
         from matriarch.cli.serve.sqlite_continuous import PagesWorker
 
         return PagesWorker(settings, backups)
-    raise Refused(f"Continuous backups are not available for {database.engine}.", reason="Unsupported")
+    from matriarch.cli.serve.postgresql_continuous import PostgresWorker
+
+    return PostgresWorker(settings, database.name, backups)
 
 
 class ContinuousBackup:

@@ -73,18 +73,24 @@ class HealthReader:
         found += conditions.maintenance_conditions(outcomes.load_result(url, "maintenance", RunReport))
 
         until = conditions.backed_up_until(contents)
+        archived_until = max(filter(None, (store.archived_until for store in contents)), default=None)
+        is_archived = until is not None and archived_until is not None and archived_until > until
+        if is_archived:
+            until = archived_until
         if (state := self.continuous.state) is not None:
             if state.failure is not None:
                 found.append(Condition("Shipping", "False", state.failure.reason, state.failure.message))
             if until is not None and state.recovery_point is not None:
                 until = max(until, state.recovery_point)
+        elif policy.continuous and self.database.engine == "postgresql":
+            found += conditions.archive_conditions(contents, policy, now)
 
         facts = HealthFacts(
             now=now,
             conditions=tuple(found),
             nodes=probe.replication_nodes if probe else (),
             recoverable_until=until,
-            is_continuous=policy.continuous,
+            is_continuous=policy.continuous or is_archived,
             restore_proved_at=parse_time(drill.passed_at),
         )
         return LocalState(probe, facts.conditions, assess(facts), worst_store)

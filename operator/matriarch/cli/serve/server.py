@@ -91,7 +91,7 @@ def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:
     elif policy.cron is not None:
         note(printable(f"backing up to {store} at {policy.cron} (UTC), for {counted(policy.retention_days, 'day')}"))
     if policy.continuous and not policy.lacks_key:
-        note(f"storing changes continuously, every {policy.sync_interval:g} s")
+        note("storing changes continuously")
     note(printable(f"serving {backend.address} at http://localhost:{port}/ (stop with Ctrl-C)"))
 
 

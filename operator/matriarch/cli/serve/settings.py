@@ -60,6 +60,11 @@ class BackupPolicy:
     def lacks_key(self) -> bool:
         return self.encrypt and not self.keys
 
+    @property
+    def archive_keys(self) -> tuple[Kek, ...]:
+        """With a key, unencrypted WAL would count as forged."""
+        return self.keys if self.encrypt else ()
+
     def next_run(self, now: datetime) -> datetime | None:
         return next(CronSim(self.cron, now), None) if self.cron is not None else None
 

@@ -6,8 +6,10 @@ import asyncio
 import contextlib
 import time
 from dataclasses import dataclass, replace
+from datetime import datetime
 from functools import cache
 
+from matriarch.backup.postgresql.continuous.window import restorable_until
 from matriarch.backup.postgresql.wal_archive.overview import restorable_now
 from matriarch.cli.serve.settings import BackupPolicy, Settings
 from matriarch.cli.settings.stores import address
@@ -34,6 +36,7 @@ from matriarch.repository.stores.factory import open_store
 STORE_MAX_AGE = 2.0  # seconds
 STORE_TIMEOUT = 0.5  # seconds for which the overview waits for a slow store
 DATABASE_TIMEOUT = 5.0  # seconds to identify the database
+ARCHIVE_MAX_AGE = 30.0  # seconds, for the end of the WAL archive
 INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
 
 
@@ -49,6 +52,8 @@ class StoreContents:
     """Its backups in the store's other generations."""
     foreign: tuple[StoredBackup, ...] = ()
     """The backups of other databases. They are only listed, and restored by name."""
+    archived_until: datetime | None = None
+    """The time up to which the WAL of a continuous backup can be restored."""
 
     @property
     def manifests(self) -> list[Manifest]:
@@ -127,6 +132,7 @@ class _FolderReader:
         self._inspected: dict[str, StoredBackup] = {}
         self._inspection_key: object = None
         self._wal_gap = ""
+        self._archived: tuple[float, datetime | None] | None = None  # with the monotonic time of reading it
 
     def list_manifests(self) -> catalog.Catalog:
         """List the folder. A manifest never changes, so only new ones are downloaded."""
@@ -147,6 +153,7 @@ class _FolderReader:
         try:
             own_ids = {manifest.body.id for manifest in listing.manifests if among(self._store, manifest)}
             inspected = self._inspect(listing, own_ids)
+            archived_until = self._archived_until(listing)
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
         backups = tuple(backup for backup in inspected if backup.id in own_ids)
@@ -155,7 +162,15 @@ class _FolderReader:
         manifest_errors = [str(broken.error) for broken in listing.broken]
         problems = [newest_problem, *manifest_errors, self._wal_gap]
         has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
-        return StoreContents(backups, next(filter(None, problems), None), has_key=has_key, foreign=foreign)
+        problem = next(filter(None, problems), None)
+        return StoreContents(backups, problem, has_key=has_key, foreign=foreign, archived_until=archived_until)
+
+    def _archived_until(self, listing: catalog.Catalog) -> datetime | None:
+        if not any(manifest.body.physical for manifest in listing.manifests):
+            return None
+        if self._archived is None or time.monotonic() - self._archived[0] > ARCHIVE_MAX_AGE:
+            self._archived = (time.monotonic(), restorable_until(self._store, self._policy.archive_keys))
+        return self._archived[1]
 
     def _inspect(self, listing: catalog.Catalog, own_ids: set[str]) -> tuple[StoredBackup, ...]:
         """Inspect the backups down to the newest good one. Older findings are reused until a check is recorded."""

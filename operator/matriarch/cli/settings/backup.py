@@ -49,6 +49,7 @@ LOCAL_NAMES = frozenset(
         "BACKUP_NOTIFY_URL",
         "BACKUP_NOTIFY_ON",
         "BACKUP_CONTINUOUS",
+        "BACKUP_CONTINUOUS_URL",
     }
 )
 """The settings that Matriarch adds to those of the applications. Most apply only without Kubernetes."""

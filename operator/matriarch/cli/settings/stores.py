@@ -161,7 +161,7 @@ def unused_settings(project: Project, overridden: Sequence[str] = ()) -> list[st
     """Describe the settings that have no effect. `overridden` are those that --store replaces."""
     configured = project.names("BACKUP_")
     unused = []
-    for name in sorted({*configured, *project.saved_names} - _KNOWN):
+    for name in sorted({*configured, *project.saved_names} - _KNOWN - {backup.SYNC_INTERVAL}):
         similar = difflib.get_close_matches(name.upper(), _KNOWN, n=1, cutoff=0.8)
         hint = f" Did you mean {similar[0]}?" if similar else ""
         unused.append(f"{name} is not a known setting, and is not used.{hint}")

@@ -11,6 +11,7 @@ from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.cli import terminal
 from matriarch.cli.options import StoreOptions, parse_rate
 from matriarch.cli.settings import stores
@@ -126,9 +127,13 @@ class StoreAccess:
                     return subject_of(database.url, database.names)
         return None
 
+    def open_promptly(self, spec: StoreSpec) -> Store:
+        """Open a folder that is not waited for if another store can replace it."""
+        return self._open_briefly(spec) if len(self.specs) > 1 else self.open_folder(spec)
+
     @cached_property
     def history(self) -> History:
-        return History(self.specs, self._open_briefly if len(self.specs) > 1 else self.open_folder)
+        return History(self.specs, self.open_promptly)
 
     @cached_property
     def among(self) -> BackupFilter:
@@ -158,7 +163,7 @@ class StoreAccess:
         for manifest in ManifestIndex(self.open_cluster()).walk():
             if manifest.body.id == logical.body.id:
                 return
-            if manifest.body.kind == "physical":
+            if manifest.body.kind == "physical" and manifest.body.schedule != BASE_SCHEDULE:
                 warn(
                     f"{logical.body.name} is only the newest logical backup. The physical backup {manifest.body.name} "
                     "has newer data; restore that with --to-directory, or single tables with --table."

@@ -1,13 +1,17 @@
-"""`matriarch undo --url URL --store S`: run the undo engine on this machine."""
+"""`matriarch undo` in a project, or with --url and --store: run the undo engine on this machine."""
 
 from __future__ import annotations
 
 import asyncio
 import tempfile
+from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.cli.settings.project import DatabaseChoice
+from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, archive_server, find_own_archive
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.undo_options import UndoOptions
 from matriarch.cli.undo_output import show_report
@@ -21,8 +25,14 @@ from matriarch.undo import run as engine
 _REPEATABLE = "an undo is applied completely or not at all, and it is safe to run the command again"
 
 
-def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions) -> None:
+def undo(database: DatabaseChoice, since: datetime, until: datetime | None, options: UndoOptions) -> None:
+    url = database.url
     server = Server.from_url(url)
+    selected = options.database
+    if options.url is None:  # The application's role is rarely a superuser, and other databases are not the project's.
+        login = archive_server(url)
+        server = replace(login, settings={**login.settings, "dbname": server.database or "postgres"})
+        selected = selected or next(iter(database.names), None)
     access = StoreAccess(options)
     folder = (options.folder or Path(tempfile.gettempdir())).absolute()
     task = UndoTask(
@@ -30,7 +40,7 @@ def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions
         since=since.isoformat(),
         until=until.isoformat() if until else None,
         limit=options.limit,
-        database=options.database,
+        database=selected,
         tables=tuple(options.table or ()),
         transaction=options.transaction,
         whole_span=options.whole_span,
@@ -42,9 +52,7 @@ def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions
     )
 
     async def work() -> UndoReport:
-        keys = access.keys
-        spec = await asyncio.to_thread(lambda: access.cluster_spec)
-        source = RecoverySource(spec, keys, folder, tracker=access.tracker, stop=access.stop)
+        source = await _find_source(url, access, folder)
         try:
             async with time_limit(options.timeout, access.tracker, access.stop):
                 return await engine.run_task(server, source, task, samples=options.limit)
@@ -52,3 +60,19 @@ def undo(url: str, since: datetime, until: datetime | None, options: UndoOptions
             raise Unavailable(f"{error}; {_REPEATABLE}.", reason=Reason.TIMED_OUT) from None
 
     show_report(access.run(work(), interrupted=_REPEATABLE), options)
+
+
+async def _find_source(url: str, access: StoreAccess, scratch: Path) -> RecoverySource:
+    keys = access.keys
+    if (archive := await find_own_archive(access, url)) is None:  # The operator archives the WAL, if anything does.
+        spec = await asyncio.to_thread(lambda: access.cluster_spec)
+        return RecoverySource(spec, keys, scratch, tracker=access.tracker, stop=access.stop)
+    return RecoverySource(
+        archive.folder,
+        archive.keys,
+        scratch,
+        allow_unencrypted=not archive.keys,
+        tracker=access.tracker,
+        stop=access.stop,
+        archive_now=partial(archive_recent_commits, access, archive, url),
+    )

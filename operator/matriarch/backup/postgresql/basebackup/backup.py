@@ -127,7 +127,7 @@ async def _backup(request: PhysicalBackupRequest, name: BackupName) -> OpenedMan
     async with (
         postmaster.session() as session,
         open_data_directory(request, postmaster, session) as pgdata,
-        contextlib.aclosing(BackupSlot(postmaster)) as slot,
+        contextlib.aclosing(BackupSlot(postmaster, request.slot_timeout)) as slot,
     ):
         report_wait = partial(request.tracker.step, "Waiting for a checkpoint of the new timeline")
         begun = await begin(session, pgdata, str(name), slot.reserve, report_wait)

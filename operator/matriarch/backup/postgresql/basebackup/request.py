@@ -42,6 +42,7 @@ class PhysicalBackupRequest:
     max_increments: int | None = None
     incremental_only: bool = False
     primary_only: bool = False  # A standby may not have replayed every acknowledged commit.
+    slot_timeout: float | None = None  # seconds after which a stalled backup stops retaining WAL on the server
     cluster: ClusterIdentity | None = None
     resource: str | None = None
     schedule: str | None = None

@@ -12,8 +12,12 @@ import contextlib
 import secrets
 from typing import Any
 
+import asyncpg
+from asyncpg.prepared_stmt import PreparedStatement
+
 from matriarch.backup.postgresql.basebackup.postmaster import Postmaster, retry_on_conflict, translate_errors
 from matriarch.postgres.lsn import format_lsn, parse_lsn
+from matriarch.postgres.session_settings import set_sql
 from matriarch.sql.server import Session
 from matriarch.sql.sessions import DRIVER_ERRORS
 
@@ -34,11 +38,20 @@ SELECT nullif(setting::bigint, -1) << 20 FROM pg_catalog.pg_settings WHERE name 
 """
 
 
+def timeouts_sql(seconds: float) -> str:
+    """Return the SQL with which the server ends a session, and so its slot, whose client is paused or unreachable."""
+    milliseconds = str(round(seconds * 1000))
+    return set_sql({"idle_session_timeout": milliseconds, "tcp_user_timeout": milliseconds})
+
+
 class BackupSlot:
     """The slot and its session, which the first call creates. Methods raise Refused or Unavailable."""
 
-    def __init__(self, postmaster: Postmaster) -> None:
+    def __init__(self, postmaster: Postmaster, timeout: float | None = None) -> None:
+        """After `timeout` seconds without a request, the server drops the slot."""
         self._postmaster = postmaster
+        self._timeout = timeout
+        self._statements: dict[str, PreparedStatement[asyncpg.Record]] = {}
         self._session: Session | None = None
 
     async def reserve(self, role: str) -> None:
@@ -65,6 +78,7 @@ class BackupSlot:
         """End the session, which drops the slot."""
         session = self._session
         self._session = None
+        self._statements = {}
         if session is not None:
             with contextlib.suppress(*DRIVER_ERRORS):
                 await session.close(timeout=5)
@@ -73,12 +87,16 @@ class BackupSlot:
         async def with_new_slot() -> Any:
             await self.aclose()
             self._session = await self._postmaster.connect()
+            # An unprepared statement takes two round trips, and the idle timeout does not apply between them.
+            self._statements = {text: await self._session.prepare(text) for text in (_ADVANCE, _END_OF_WAL, _LIMIT)}
+            if self._timeout is not None:
+                await self._session.execute(timeouts_sql(self._timeout))
             await self._session.execute(_CREATE, f"matriarch_backup_{secrets.token_hex(4)}")
-            return await self._session.fetchval(query, *arguments)
+            return await self._statements[query].fetchval(*arguments)
 
         with translate_errors():
             async with asyncio.timeout(_QUERY_SECONDS):
-                if self._session is not None:
+                if self._statements:
                     with contextlib.suppress(*DRIVER_ERRORS):
-                        return await self._session.fetchval(query, *arguments)
+                        return await self._statements[query].fetchval(*arguments)
                 return await retry_on_conflict(with_new_slot)

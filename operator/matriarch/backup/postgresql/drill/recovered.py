@@ -13,12 +13,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from matriarch.backup.postgresql.drill.server import TemporaryServer, remove_folder, temporary_server
+from matriarch.backup.postgresql.drill.superuser import find_superuser
 from matriarch.backup.postgresql.recovery import restore, settings
 from matriarch.backup.postgresql.recovery.member_links import cut_member_links
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.replay import TARGET_NOT_REACHED_LINE
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes, shell_command
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.cancellation import StopFlag, in_thread
@@ -57,6 +59,7 @@ class RecoverySource:
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
     read_keys: Callable[[], tuple[Kek, ...]] | None = None  # again, if they are rotated during a recovery
+    archive_now: Callable[[], Awaitable[object]] | None = None  # for a server without an archive_command of ours
 
     @classmethod
     def of_job(cls, job: Job, folder: str, *, allow_unencrypted: bool) -> RecoverySource:
@@ -128,9 +131,11 @@ class PlanFetcher(Fetcher):
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
         """Answer the server's restore_command during the block. Prefetched files are removed afterwards."""
-        listener = await serve(self._server.sockets / "wal", None, self)
+        socket = self._server.sockets / "wal"
+        listener = await serve(socket, None, self)
         try:
-            yield
+            async with serving_pipes(socket, self):
+                yield
         finally:
             listener.close()
             for download in list(self._downloads.values()):
@@ -166,12 +171,18 @@ async def restore_files(
         **options,
     )
     await in_thread(lambda: restore.restore(request))
+    destination.superuser = await in_thread(lambda: find_superuser(destination.data))
     if plan.route is None:
         _configure(destination.data, plan.target, None, None)
     else:
-        client = shutil.which(Path(CLIENT).name) or CLIENT
-        command = f"{client} --socket {destination.sockets / 'wal'} --timeout {_FETCH_TIMEOUT} fetch %f %p"
-        _configure(destination.data, plan.target, command, plan.route.timeline)
+        _configure(destination.data, plan.target, _restore_command(destination.sockets / "wal"), plan.route.timeline)
+
+
+def _restore_command(socket: Path) -> str:
+    client = shutil.which(Path(CLIENT).name) or shutil.which(CLIENT)
+    if client is None:
+        return shell_command(socket)
+    return f"{client} --socket {socket} --timeout {_FETCH_TIMEOUT} fetch %f %p"
 
 
 @asynccontextmanager

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -49,6 +50,9 @@ _GAP_POLL = 5.0  # seconds
 _PREFETCH_SEGMENTS = 8  # WAL segments
 _REPLAYS = ("Roles", "Loading", "Replaying")
 
+AfterRecovery = Callable[[TemporaryServer, RecoverySource], Awaitable[None]]
+"""Further steps that a real restore would take with the recovered server."""
+
 
 @dataclass(slots=True)
 class Clock(ProgressTracker):
@@ -81,7 +85,13 @@ class Clock(ProgressTracker):
 
 
 async def drill(
-    spec: JobSpec, task: DrillTask, store: Store, keys: tuple[Kek, ...], clock: Clock, stop: StopFlag
+    spec: JobSpec,
+    task: DrillTask,
+    store: Store,
+    keys: tuple[Kek, ...],
+    clock: Clock,
+    stop: StopFlag,
+    after_recovery: AfterRecovery | None = None,
 ) -> DrillResult:
     """Run the drill and always clean up. Raises MatriarchError for a fault in the backup or in the drill itself."""
     source = RecoverySource(
@@ -92,7 +102,7 @@ async def drill(
     timer = asyncio.get_running_loop().call_later(task.timeout, stop.set)
     try:
         async with temporary_server(source.folder) as temporary, asyncio.timeout(task.timeout):
-            return await _drill(temporary, source, task, store, clock)
+            return await _drill(temporary, source, task, store, clock, after_recovery)
     except (TimeoutError, MatriarchError) as error:
         if time.monotonic() < end:
             raise
@@ -106,7 +116,12 @@ async def drill(
 
 
 async def _drill(
-    temporary: TemporaryServer, source: RecoverySource, task: DrillTask, store: Store, clock: Clock
+    temporary: TemporaryServer,
+    source: RecoverySource,
+    task: DrillTask,
+    store: Store,
+    clock: Clock,
+    after_recovery: AfterRecovery | None,
 ) -> DrillResult:
     started = datetime.now(UTC)
     clock.step("Checking")
@@ -128,6 +143,8 @@ async def _drill(
         # As a restored cluster does; pg_amcheck would otherwise report damage.
         await adopt_icu_version(temporary.server)
         contents = await checks.count_contents(temporary)
+        if after_recovery is not None:
+            await after_recovery(temporary, source)
     else:
         newest = None
         idle = None

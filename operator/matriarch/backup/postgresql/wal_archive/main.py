@@ -24,6 +24,7 @@ from matriarch.backup.postgresql.wal_archive.continuity import ContinuityWatch
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
 from matriarch.backup.postgresql.wal_archive.follower import ArchiveFollower
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
+from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
@@ -129,9 +130,9 @@ async def _await_data_replaced(folder: WalDirectory) -> None:
         await asyncio.sleep(_DATA_EVERY)
 
 
-async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> None:
+async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None, *, pipes: bool = False) -> None:
     """Run until the process is signalled, its parent exits or the data is replaced. For `keys`, see
-    `open_wal_repository`.
+    `open_wal_repository`. `pipes` also serves a machine without the compiled client.
     """
     parent = config.parent or os.getppid()  # getppid() is already wrong if the parent has died.
     stop = StopFlag()
@@ -164,7 +165,8 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None) -> N
     waits: list[asyncio.Task[object]] = [asyncio.create_task(end) for end in ends]
     waits += [running] if running is not None else []
     waits += [asyncio.create_task(watch.run(archiver.report))] if archiver is not None else []
-    await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+    async with serving_pipes(Path(config.socket), fetcher) if pipes else contextlib.nullcontext():
+        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
     stop.set()
     if running is not None and running.done():
         running.result()  # Raise the bug's exception. The parent sees this process exit and restarts it.

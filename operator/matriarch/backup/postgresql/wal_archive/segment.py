@@ -17,17 +17,19 @@ from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn
 from matriarch.postgres.timeline import parse_history
 from matriarch.postgres.version import MAJOR_VERSIONS
 
-_MAGIC_OF_19 = 0xD122  # Only the command supports this version.
-_MAGICS = frozenset(major.wal_magic for major in MAJOR_VERSIONS) | {_MAGIC_OF_19}
+_COMMAND_MAGICS = {0xD110, 0xD113, 0xD122}  # PostgreSQL 15, 16 and 19, which only the command supports
+_MAGICS = frozenset(major.wal_magic for major in MAJOR_VERSIONS) | _COMMAND_MAGICS
 TEXT_LIMIT = 1 << 20  # Maximum bytes of a history file or backup label.
 
 # magic, info, timeline, address, remaining length, padding, system identifier, segment size, page size
 _HEADER = struct.Struct("=HHIQI4xQII")
 _LONG_HEADER_FLAG = 0x0002
+_ABANDONS_RECORD_FLAG = 0x0008  # A crash cut off the previous page's last record.
 _SHORT_HEADER = 24  # Bytes of XLogPageHeaderData.
 _MIN_RECORD_BYTES = 24  # Bytes of XLogRecord.
 _PAGE = struct.Struct("=4xIQ")  # timeline, address
 _RECORD = struct.Struct("=I12xBB6x")  # length, info, resource manager
+_PREVIOUS = struct.Struct("=8xQ")  # the LSN of the previous record
 _SWITCH = (_MIN_RECORD_BYTES, 0x40, 0)  # XLOG_SWITCH
 _COMMITS = ((0x00, 1), (0x30, 1))  # XLOG_XACT_COMMIT and XLOG_XACT_COMMIT_PREPARED
 _FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
@@ -123,12 +125,42 @@ def idle_until(name: WalName, flushed: bytes) -> datetime | None:
     return None if commit is None else _commit_time(commit)
 
 
-def _records(data: bytes) -> Iterator[tuple[int, int, bytes]]:
-    """Yield the info byte, the resource manager and the bytes of each record that lies wholly in `data`."""
+def is_other_history(name: WalName, data: bytes, following: bytes) -> bool:
+    """Return whether the flushed beginning of the next segment shows that it does not continue this finished one.
+
+    Each record points to the one before it. The result is False if that lies in an even earlier segment.
+    """
+    if len(following) < _HEADER.size:
+        return False
+    _, info, _, _, continued, *_ = _HEADER.unpack_from(following)
+    first = _without_page_headers(following)[_aligned(continued) :]
+    if info & _ABANDONS_RECORD_FLAG or len(first) < _MIN_RECORD_BYTES:
+        return False
+    offset = _PREVIOUS.unpack_from(first)[0] - name.start
+    if not 0 < offset < SEGMENT_SIZE:
+        return False
+    start = offset - _HEADER.size - offset // PAGE_SIZE * _SHORT_HEADER
+    last = _without_page_headers(data)[start:]
+    header = _RECORD.unpack_from(last.ljust(_MIN_RECORD_BYTES, b"\0"))
+    if header == _SWITCH:
+        return bool(continued)
+    return _aligned(header[0]) != _aligned(len(last) + continued)
+
+
+def _aligned(size: int) -> int:
+    return -(-size // 8) * 8
+
+
+def _without_page_headers(data: bytes) -> bytes:
     pages = (
         data[at + (_SHORT_HEADER if at else _HEADER.size) : at + PAGE_SIZE] for at in range(0, len(data), PAGE_SIZE)
     )
-    records = b"".join(pages)
+    return b"".join(pages)
+
+
+def _records(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield the info byte, the resource manager and the bytes of each record that lies wholly in `data`."""
+    records = _without_page_headers(data)
     end = _HEADER.unpack_from(data)[4]
     while (start := -(-end // 8) * 8) + _MIN_RECORD_BYTES <= len(records):
         length, info, manager = header = _RECORD.unpack_from(records, start)

@@ -21,6 +21,7 @@ from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.kubernetes.cluster import call, poll
 from matriarch.cli.settings.project import Project
 from matriarch.cli.standalone.backups import sqlite_states
+from matriarch.cli.standalone.backups.archive_drill import drill_archive
 from matriarch.cli.standalone.backups.outcomes import recording_drill
 from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.terminal import Exit, ProgressNotes, note, show_result, warn
@@ -100,6 +101,8 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     stop = access.stop
 
     async def work() -> tuple[DrillResult, str]:
+        if drilled := await drill_archive(access, databases, options, clock, own_url):
+            return drilled
         store = await asyncio.to_thread(access.open_cluster)
         opened = await asyncio.to_thread(access.find_backup, None, allow_unencrypted=options.allow_unencrypted)
         state = None

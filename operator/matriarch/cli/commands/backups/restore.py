@@ -117,8 +117,8 @@ def _check_selection(context: typer.Context, options: RestoreOptions) -> None:
         if not options.table or not options.into_schema:
             usage("Specify both --table T and --into-schema S.")
         modes.refuse(context, modes.RESTORE_TABLES)
-    elif options.folder is not None and options.name is None:
-        usage("--scratch requires --table.")
+    elif options.folder is not None and (options.to_directory is not None or modes.is_sqlite(options.to)):
+        usage("--scratch requires --table, or a PostgreSQL server to restore into.")
     if options.accept_data_loss and (options.name is None or not options.in_place):
         usage("--accept-data-loss requires the NAME of a lost shard, and --in-place.")
     if options.reuse is not None and options.to_directory is None:
@@ -153,9 +153,9 @@ def _restore_from_store(context: typer.Context, options: RestoreOptions, *, is_p
         sqlite.restore(to, options, is_project=is_project)
     else:
         modes.refuse(context, modes.RESTORE_TO)
-        from matriarch.cli.standalone.backups import logical_restore
+        from matriarch.cli.standalone.backups import archive_restore
 
-        logical_restore.restore(to, options, is_project=is_project)
+        archive_restore.restore(to, options, is_project=is_project)
 
 
 def _parse_labels(application: str) -> dict[str, str]:

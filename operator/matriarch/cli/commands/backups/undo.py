@@ -7,7 +7,9 @@ from datetime import UTC, datetime
 import typer
 
 from matriarch.cli import modes
-from matriarch.cli.terminal import usage
+from matriarch.cli.commands.target import OR_INIT
+from matriarch.cli.settings.project import Project
+from matriarch.cli.terminal import confirm, printable, usage
 from matriarch.cli.undo_options import UndoOptions
 
 _WITH_NAME = modes.rejected(
@@ -28,7 +30,8 @@ def undo(context: typer.Context, options: UndoOptions) -> None:
 
     Lists drops, truncations, the largest commits and runs of similar ones. --transaction previews the undo of one
     commit, and --all that of a span of time in the named tables. Nothing changes without --apply.
-    Needs a physical backup and the operator's WAL archive. Exits with 1 if conflicts stop the undo.
+    Needs a physical backup and a WAL archive: the operator's, or in a project that of `serve --continuous`. Exits
+    with 1 if conflicts stop the undo.
     """
     start, end = _parse_span(options)
     modes.check_name(options.name, "--url")
@@ -39,14 +42,18 @@ def undo(context: typer.Context, options: UndoOptions) -> None:
 
         in_kubernetes.undo(options.name, start, end, options)
         return
-    if modes.is_sqlite(options.url):
-        usage("Undo needs PostgreSQL with a WAL archive. For SQLite, use `matriarch restore --table`.")
-    if options.url is None or options.store is None:
-        usage("Give the NAME of a cluster, or --url and --store.")
     modes.refuse(context, {"namespace": "--namespace requires NAME."})
+    project = Project.find()
+    database = project.database(options.url)
+    if database is not None and modes.is_sqlite(database.url):
+        usage("Undo needs PostgreSQL with a WAL archive. For SQLite, use `matriarch restore --table`.")
+    if database is None or not (options.store or project.has_store):
+        usage(f"Give the NAME of a cluster, or --url and --store. {OR_INIT}")
+    if options.apply and database.file:
+        confirm(printable(f"Revert the rows in {database.address}?"), yes=options.yes)
     from matriarch.cli.standalone import undo as standalone
 
-    standalone.undo(options.url, start, end, options)
+    standalone.undo(database, start, end, options)
 
 
 def _parse_span(options: UndoOptions) -> tuple[datetime, datetime | None]:

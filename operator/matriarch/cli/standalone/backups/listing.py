@@ -26,7 +26,7 @@ from matriarch.common.reasons import Reason
 from matriarch.common.workers import map_ahead
 from matriarch.decide.backup.failed_checks import Depth, FailedCheck
 from matriarch.repository import manifest_reader, ownership
-from matriarch.repository.catalog import Catalog
+from matriarch.repository.catalog import Catalog, Kind
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.folders import FolderSummary, summarize
 from matriarch.repository.inventory import (
@@ -248,7 +248,9 @@ def verify(options: VerifyOptions) -> None:
     stop = access.stop
     store = access.call(access.open_cluster, "looking for backups")
     keys = access.keys
-    opened = access.call(lambda: access.find_backup(None, allow_unencrypted=not access.encrypts))
+    is_comparison = against is not None and file is None  # Only a logical backup has the hashes of its tables.
+    kind: Kind | None = "logical" if is_comparison and access.backup_id == "latest" else None
+    opened = access.call(lambda: access.find_backup(kind, allow_unencrypted=not access.encrypts))
 
     ancestors: list[str] = []
     differences = {}

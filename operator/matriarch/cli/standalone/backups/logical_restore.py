@@ -17,7 +17,7 @@ from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.standalone.backups.own_folder import check_latest
 from matriarch.cli.standalone.backups.server_facts import server_facts
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.standalone.transfer import require_application_restored, selected_databases
+from matriarch.cli.standalone.transfer import Transfer, require_application_restored, selected_databases
 from matriarch.cli.terminal import note, show, show_json, usage, warn
 from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import encode
@@ -27,7 +27,7 @@ from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.providers import LeftOut
 from matriarch.repository.inventory import check_before_restore
-from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_reader import require_engine
 from matriarch.repository.names import new_id
 from matriarch.repository.ownership import holds_sqlite
@@ -57,13 +57,18 @@ async def _plan(
     store = await asyncio.to_thread(access.open_cluster)
     opened = await find()
     saved = [database.name for database in opened.details.databases]
-    databases = tuple(options.database or ())
-    if missing is not None and not ((databases or saved) and selected_databases(server)):
+    if missing is not None and not ((options.database or saved) and selected_databases(server)):
         raise missing
+    return store, build_task(server, opened, options), opened
+
+
+def build_task(server: Server, opened: OpenedManifest, options: RestoreOptions) -> RestoreTask:
+    saved = [database.name for database in opened.details.databases]
+    databases = tuple(options.database or ())
     if options.in_place and not databases and (server.database in saved or not saved):
         databases = selected_databases(server)
     renamed = renamed_by_url(server.database, list(dict.fromkeys(databases)) or saved)
-    task = RestoreTask(
+    return RestoreTask(
         backup=opened.body.name,
         mode="in-place" if options.in_place else "new",
         restore_id=f"cli-{new_id()}",
@@ -77,7 +82,6 @@ async def _plan(
         jobs=options.jobs,
         left_out=LeftOut(tuple(options.exclude_schema or ()), (), tuple(options.exclude_extension or ())) or None,
     )
-    return store, task, opened
 
 
 def _confirm(server: Server, names: list[str], task: RestoreTask, backup: str) -> None:
@@ -108,22 +112,28 @@ async def _target_names(url: str, task: RestoreTask, saved: list[str], *, is_pro
     return [renamed.get(name, name) for name in selected]
 
 
-def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> None:
+def check_destination(url: str, options: RestoreOptions, *, is_project: bool) -> Server:
     """`is_project` means that `url` is the application's own, from the settings."""
     server = Server.from_url(url)
     if options.in_place and server.database in ("template0", "template1"):
         usage(f"--in-place cannot replace {server.database}. End the URL with the name of the database to replace.")
-    must_ask = options.in_place and not (options.yes or options.dry_run)
-    if must_ask and not is_project and not sys.stdin.isatty():  # A script learns this before anything is contacted.
+    # A script learns this before anything is contacted.
+    if _must_ask(options) and not is_project and not sys.stdin.isatty():
         usage(f"--in-place replaces data at {server.address}. See which with --dry-run, then add --yes.")
-    access = StoreAccess.for_reading(
-        options, options.backup_id, options.max_rate, databases=options.database, url=url, only_own=is_project
-    )
+    return server
+
+
+def _must_ask(options: RestoreOptions) -> bool:
+    return options.in_place and not (options.yes or options.dry_run)
+
+
+def restore(url: str, access: StoreAccess, options: RestoreOptions, *, is_project: bool) -> None:
+    server = Server.from_url(url)
     store, task, opened = access.run(_plan(server, access, options))
     if options.in_place and options.backup_id == "latest":
         warn(*access.run(check_latest(access.spec, access.open_folder, url, access.among), "reading manifests"))
     access.call(lambda: access.check_before_restore(opened.manifest), "reading manifests")
-    if options.dry_run or must_ask:
+    if options.dry_run or _must_ask(options):
         saved = [database.name for database in opened.details.databases]
         if unknown := sorted(set(task.databases).difference(saved)):
             usage(f"{opened.body.name} has no database {unknown[0]}.")
@@ -134,28 +144,33 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
             return
         access.call(lambda: check_before_restore(store, opened.manifest, is_latest=False))  # Warn before asking.
         _confirm(server, names, task, opened.body.name)
+    done = access.run(load(server, access.transfer(store), task, is_project=is_project))
+    show_restored(done.backup_name, done, access.tracker.warnings, options)
+    if is_project:
+        continue_project(url, task, done, opened.manifest, options)
 
-    async def work() -> RestoreResult:
-        try:
-            return await access.transfer(store).restore_server(server, task, into_postgres=is_project)
-        except Refused as error:
-            raise _with_safe_advice(error, server) from None
 
-    done = access.run(work())
-    warnings = access.tracker.warnings
+async def load(server: Server, transfer: Transfer, task: RestoreTask, *, is_project: bool) -> RestoreResult:
+    try:
+        return await transfer.restore_server(server, task, into_postgres=is_project)
+    except Refused as error:
+        raise _with_safe_advice(error, server) from None
+
+
+def continue_project(
+    url: str, task: RestoreTask, done: RestoreResult, restored: Manifest, options: RestoreOptions
+) -> None:
+    require_application_restored(task, done)
+    continue_backups(url, restored, options.endpoint)
+
+
+def show_restored(subject: str, done: RestoreResult, warnings: list[str], options: RestoreOptions) -> None:
     warn(*warnings)
     if options.as_json:
         show_json({"superusers": [], "roles_without_password": [], **encode(done), "warnings": warnings})
-    else:
-        _show_restored(done)
-    if is_project:
-        require_application_restored(task, done)
-        continue_backups(url, opened.manifest, options.endpoint)
-
-
-def _show_restored(done: RestoreResult) -> None:
+        return
     show(
-        f"{done.backup_name} is restored: {terminal.printable(', '.join(done.databases)) or 'only roles'}; "
+        f"{subject} is restored: {terminal.printable(', '.join(done.databases)) or 'only roles'}; "
         f"{counted(done.tables, 'table')} with {counted(done.rows, 'row')}, as in the backup."
     )
     if done.schemas:

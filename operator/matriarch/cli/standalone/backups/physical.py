@@ -11,6 +11,7 @@ from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.recovery.plan import early_end_message
 from matriarch.backup.postgresql.wal_archive import main as archive
 from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.pipe_server import shell_command
 from matriarch.backup.postgresql.wal_archive.restorable import (
     ArchiveReader,
     base_of,
@@ -46,7 +47,7 @@ def restore(directory: Path, options: RestoreOptions) -> None:
     tracker = access.tracker
     reuse = options.reuse
     backup_id = options.backup_id
-    fetch = options.restore_command or f"matriarch-wal --socket {wal_socket(directory)} fetch %f %p"
+    fetch = options.restore_command or _fetch_command(wal_socket(directory))
     restore_command = fetch if options.wal_archive else None
     directory = directory.absolute()
 
@@ -107,11 +108,17 @@ def restore(directory: Path, options: RestoreOptions) -> None:
         note(f"{tracker.reused:,} bytes ({size(tracker.reused)}) were copied from {reuse}; the rest was downloaded")
     wal_source = "the backup's own WAL"
     if restore_command is not None:
-        wal_source = f"WAL from `{restore_command}` up to the recovery target"
+        wal_source = f"WAL from `{options.restore_command or 'matriarch wal'}` up to the recovery target"
         note(f"first, run this in another terminal: matriarch wal --store {options.store} --directory {directory}")
     note(f"start PostgreSQL (postgres -D {directory}): it replays {wal_source} and starts a new timeline")
     note(f"only your user can connect, through the Unix socket: psql -h {directory} -U postgres")
     note("to keep the server, follow the instructions at the end of its postgresql.auto.conf")
+
+
+def _fetch_command(socket: Path) -> str:
+    """The server may be started with another PATH, so the command itself looks for the compiled client."""
+    compiled = f"matriarch-wal --socket {socket} fetch %f %p"
+    return f"command -v matriarch-wal > /dev/null && exec {compiled}; {shell_command(socket)}"
 
 
 def _newest_good(
@@ -168,7 +175,7 @@ def serve_wal(options: StoreOptions, directory: Path, socket: Path | None) -> No
     access.call(lambda: archive.open_wal_repository(config, system, access.stop, keys), "inspecting the WAL archive")
     note(f"start PostgreSQL in {directory} now; stop this command with Ctrl-C once it accepts writes")
     try:
-        terminal.run(archive.amain(config, keys))
+        terminal.run(archive.amain(config, keys, pipes=True))
     finally:
         shutil.rmtree(config.spool, ignore_errors=True)
         Path(config.socket).unlink(missing_ok=True)

@@ -13,6 +13,7 @@ from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.tables.restore import restore_tables
 from matriarch.backup.sqlite import tables as sqlite_tables
 from matriarch.cli.backup_options import RestoreOptions
+from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, find_own_archive
 from matriarch.cli.standalone.backups.sqlite_states import state_at
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import printable, show_result, warn
@@ -85,12 +86,17 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
             tracker=tracker,
             stop=stop,
         )
+        planned = task
+        if target is not None and backup == "latest" and (archive := await find_own_archive(access, to)):
+            source = replace(source, store=archive.folder, keys=archive.keys)
+            caught_up = await archive_recent_commits(access, archive, to)
+            planned = replace(task, written=caught_up.covering(target) if caught_up else None)
         try:
             async with time_limit(options.timeout, tracker, stop):
                 saved = database or into
                 if database is None and into != "postgres":
                     saved = await in_thread(lambda: _only_database(store, keys, task) or into)
-                return await restore_tables(live, into, source, replace(task, database=saved))
+                return await restore_tables(live, into, source, replace(planned, database=saved))
         except TimeoutError as error:
             message = f"{error}, so the restore did not finish. Raise --timeout."
             raise Refused(message, reason=Reason.TIMED_OUT) from None

@@ -43,7 +43,7 @@ def test_valid_file_is_accepted(name: str, data: bytes) -> None:
         ("cut off", NAME, GOOD[:-1]),
         ("too long", NAME, GOOD + b"x"),
         ("only zeros", NAME, bytes(SEGMENT_SIZE)),
-        ("another version", NAME, changed(0, "=H", 0xD113)),
+        ("another version", NAME, changed(0, "=H", 0xD10D)),
         ("no long header", NAME, changed(2, "=H", 0)),
         ("a recycled segment", NAME, wal_segment(3, 4)),
         ("another system", NAME, wal_segment(3, 7, system=1)),

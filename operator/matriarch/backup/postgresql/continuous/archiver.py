@@ -1,0 +1,392 @@
+"""Keep one server's WAL archive in one store up to date, with the base backups that it needs.
+
+Three tasks share a connection's lifetime. One watches the server and never waits for the store, so that a failing
+store cannot make the slot retain WAL without a limit. The others upload segments and take base backups. The store has
+all essential state, so the process can be killed at any time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+
+from matriarch.backup.continuous import ContinuousState, Failure
+from matriarch.backup.postgresql.continuous.base_backups import apply_retention, take_base_backup
+from matriarch.backup.postgresql.continuous.copier import Segment, SegmentCopier, require_same_history
+from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
+from matriarch.backup.postgresql.continuous.live_wal import LiveWal, open_live_wal
+from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
+from matriarch.backup.postgresql.wal_archive.segment import TEXT_LIMIT
+from matriarch.common.backoff import backoff
+from matriarch.common.cancellation import StopFlag, in_thread, together
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.continuous_wal import Coverage, is_base_due, slot_position
+from matriarch.decide.restore.recovery_window import BaseBackup
+from matriarch.postgres.timeline import history_file
+from matriarch.repository import generations
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server
+
+MIN_INTERVAL = 45.0  # seconds between switches; each costs the server a whole segment
+POLL_SECONDS = 1.0
+RETENTION_SECONDS = 6 * 3600.0
+_MAX_RETRY_SECONDS = 10.0
+_REFUSED_RETRY_SECONDS = 30.0
+_MAX_BASE_RETRY_SECONDS = 3600.0
+_INSPECTION_SECONDS = 600.0  # A base backup may be deleted, or fail a drill.
+_AFTER_GAP = (
+    "Times from then until the end of the next base backup cannot be restored; `matriarch verify --recovery` lists "
+    "those that can."
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ArchiveRequest:
+    server: Server
+    store: StoreSpec
+    keys: tuple[Kek, ...] = field(repr=False)  # empty for an unencrypted archive
+    interval: float
+    retention_days: int
+    find_folder: Callable[[int], Awaitable[StoreSpec]]
+    """Returns the store's generation for a system identifier."""
+    on_event: Callable[[str, str], None]
+    """Receives a reason and a message, as `on_warning` does."""
+    on_warning: Callable[[str, str], None]
+
+
+@dataclass(frozen=True, slots=True)
+class _Claim:
+    spec: StoreSpec
+    system: int
+    slot: str
+
+
+@dataclass(slots=True)
+class _Progress:
+    """What outlives a connection."""
+
+    recovery_point: datetime | None = None
+    upload_failure: Failure | None = None
+    base_failure: Failure | None = None
+    unsent: Segment | None = None  # A restart of the server may remove its own copy.
+    switched_at: float = float("-inf")  # when a segment was last closed, by the monotonic clock
+    retention_at: float = float("-inf")
+    base_failures: int = 0
+    base_not_before: float = 0.0
+
+
+class ServerArchiver:
+    def __init__(self, request: ArchiveRequest) -> None:
+        self._request = request
+        self._progress = _Progress()
+        self._claim: _Claim | None = None
+        self._reported: set[str] = set()
+
+    @property
+    def state(self) -> ContinuousState:
+        progress = self._progress
+        return ContinuousState(progress.recovery_point, progress.upload_failure or progress.base_failure)
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        failures = 0
+        while True:
+            started = time.monotonic()
+            try:
+                await self._connect_and_archive()
+            except MatriarchError as error:
+                self._progress.upload_failure = Failure.of(error)
+                failures = 1 if time.monotonic() - started > _MAX_RETRY_SECONDS else failures + 1
+                longest = _REFUSED_RETRY_SECONDS if isinstance(error, Refused) else _MAX_RETRY_SECONDS
+                await asyncio.sleep(backoff(failures, POLL_SECONDS, longest))
+
+    async def _connect_and_archive(self) -> None:
+        """Return only after a new generation was started."""
+        stop = StopFlag()
+        request = self._request
+        await self._send_unsent(stop)
+        async with open_live_wal(request.server, stop) as live:
+            claim = await self._claim_folder(live.facts.system, stop)
+            await live.create_slot(claim.slot)
+            for warning in set(live.facts.warnings) - self._reported:
+                self._reported.add(warning)
+                request.on_warning("MoreWalForOthers", warning)
+            folder = ArchiveFolder(claim.spec, request.keys, claim.system, stop)
+            connection = _Connection(request, self._progress, live, folder, Coverage(await live.sample()), stop)
+            try:
+                await connection.run()
+            except Refused as error:
+                if error.reason != ArchiveReason.SPLIT_BRAIN:
+                    raise
+                await self._start_generation(claim.system, error)
+
+    async def _send_unsent(self, stop: StopFlag) -> None:
+        """This needs no server, so that the last segment of a lost one still arrives."""
+        unsent = self._progress.unsent
+        if unsent is None or self._claim is None:
+            return
+        folder = ArchiveFolder(self._claim.spec, self._request.keys, self._claim.system, stop)
+        with contextlib.suppress(MatriarchError):  # The server must get its slot even while the store fails.
+            await in_thread(lambda: folder.publish(unsent.name, unsent.data))
+            self._progress.unsent = None
+
+    async def _claim_folder(self, system: int, stop: StopFlag) -> _Claim:
+        """While the store is unavailable, the folder of the previous connection still applies."""
+        previous = self._claim
+        try:
+            spec = await self._request.find_folder(system)
+            slot = await in_thread(ArchiveFolder(spec, self._request.keys, system, stop).claim)
+        except Unavailable:
+            if previous is None or previous.system != system:
+                raise
+            return previous
+        self._claim = _Claim(spec, system, slot)
+        if previous is not None and previous != self._claim:
+            self._progress = _Progress(switched_at=self._progress.switched_at)
+        return self._claim
+
+    async def _start_generation(self, system: int, cause: Refused) -> None:
+        request = self._request
+        self._progress = _Progress()
+        self._claim = None
+
+        def start() -> str:
+            spec = generations.add_generation(request.store, open_store(request.store))
+            folder = ArchiveFolder(spec, request.keys, system, StopFlag())
+            folder.claim()
+            return folder.store.address
+
+        address = await in_thread(start)
+        message = (
+            f"{cause} The server was reverted, or it is a copy. Its backups continue in {address}, and the older ones "
+            "stay until you delete them. If the original is still in use, give the copy its own store."
+        )
+        request.on_warning("WalDiverged", message)
+
+
+class _Connection:
+    """The work during one session with a slot. It ends with the error of that session, or with diverged WAL."""
+
+    def __init__(
+        self,
+        request: ArchiveRequest,
+        progress: _Progress,
+        live: LiveWal,
+        folder: ArchiveFolder,
+        coverage: Coverage,
+        stop: StopFlag,
+    ) -> None:
+        self._request = request
+        self._progress = progress
+        self._live = live
+        self._folder = folder
+        self._coverage = coverage
+        self._stop = stop
+        self._first_closed = coverage.latest.closed
+        self._copier: SegmentCopier | None = None  # until the archive's end is known
+        self._sampled = asyncio.Event()
+        self._connected_from = 0
+        self._bases: list[BaseBackup] = []
+        self._recorded: tuple[int, float] | None = None  # the position and the monotonic time of the last record
+
+    async def run(self) -> None:
+        try:
+            await together(self._watch_server(), self._upload(), self._keep_base_backups())
+        finally:
+            if self._copier is not None:
+                self._progress.unsent = self._copier.unsent
+
+    @property
+    def _archived(self) -> int:
+        return self._copier.archived if self._copier is not None else self._first_closed
+
+    @property
+    def _is_far_behind(self) -> bool:
+        return self._coverage.latest.flushed - self._archived > self._live.facts.max_wal_size
+
+    @property
+    def _has_base(self) -> bool:
+        return bool(self._bases) and self._bases[0].stop >= self._connected_from
+
+    async def _watch_server(self) -> None:
+        held_from = 0
+        try:
+            while True:
+                await self._sample()
+                if self._is_switch_due():
+                    await self._live.switch(self._coverage.latest)
+                    self._progress.switched_at = time.monotonic()
+                    await self._sample()
+                position = slot_position(self._archived, self._coverage.latest.flushed, self._live.facts.max_wal_size)
+                # Until the archive's end is known, it may need the earlier WAL that a new slot retains.
+                if position > held_from and (self._copier is not None or self._is_far_behind):
+                    await self._live.advance_slot(position)
+                    held_from = position
+                await asyncio.sleep(POLL_SECONDS)
+        finally:
+            self._stop.set()  # The other tasks may be waiting for the store in threads.
+
+    async def _sample(self) -> None:
+        sample = await self._live.sample()
+        if sample.closed > self._coverage.latest.closed:
+            self._progress.switched_at = time.monotonic()
+        self._coverage.add(sample)
+        self._sampled.set()
+
+    def _is_switch_due(self) -> bool:
+        copier = self._copier
+        # While uploads fail, the open segment is the safest place for commits: even a restart keeps it.
+        if copier is None or copier.is_behind or self._progress.upload_failure is not None:
+            return False
+        if time.monotonic() - self._progress.switched_at < self._request.interval:
+            return False
+        return self._coverage.has_open_commits(copier.archived) or not copier.ends_between_records
+
+    async def _upload(self) -> None:
+        failures = 0
+        while True:
+            try:
+                await self._upload_once()
+            except MatriarchError as error:
+                if isinstance(error, Refused) and error.reason == ArchiveReason.SPLIT_BRAIN:
+                    raise
+                failures += 1
+                self._progress.upload_failure = self._upload_failure(error)
+                await asyncio.sleep(backoff(failures, POLL_SECONDS, _MAX_RETRY_SECONDS))
+            else:
+                failures = 0
+                self._progress.upload_failure = None
+                if self._copier is None or not self._copier.is_behind:
+                    self._sampled.clear()
+                    await self._sampled.wait()  # A restart removes a closed segment, so read it without delay.
+
+    def _upload_failure(self, error: MatriarchError) -> Failure:
+        if not self._is_far_behind:
+            return Failure.of(error)
+        return Failure(
+            "ArchiveBehind",
+            f"More than {size(self._live.facts.max_wal_size)} of WAL (max_wal_size) is not archived, so the server no "
+            f"longer keeps it, and the archive may get a gap. {error}",
+        )
+
+    async def _upload_once(self) -> None:
+        copier = self._copier or await self._resume()
+        if copier.is_behind:
+            try:
+                await copier.copy_next()
+            except Refused as error:
+                if error.reason not in (Reason.WAL_MISSING, ArchiveReason.BAD_SEGMENT):
+                    raise
+                self._skip_gap(copier, error)
+        if self._is_record_due(copier):
+            until = await copier.record()
+            self._recorded = (copier.archived, time.monotonic())
+            self._progress.recovery_point = until or self._progress.recovery_point
+
+    def _is_record_due(self, copier: SegmentCopier) -> bool:
+        if not self._has_base:
+            return False
+        if self._recorded is None:
+            return True
+        position, recorded_at = self._recorded
+        return position != copier.archived or time.monotonic() - recorded_at >= self._request.interval
+
+    async def _resume(self) -> SegmentCopier:
+        """Find where the archive ends, and continue there. Raises Refused (SplitBrain)."""
+        live = self._live
+        folder = self._folder
+        if (unsent := self._progress.unsent) is not None:
+            await in_thread(lambda: folder.publish(unsent.name, unsent.data))
+            self._progress.unsent = None
+        end = await in_thread(folder.find_end)
+        if end is not None:
+            await require_same_history(live, folder, end)
+        await self._store_history()
+        self._bases = await in_thread(lambda: folder.bases(live.facts.timeline))
+        archived = end.last.end if end is not None else self._coverage.latest.closed
+        self._connected_from = end.connected_from if end is not None else archived
+        if self._has_base:
+            self._progress.base_failure = None
+        elif self._bases and end is not None and self._progress.base_failure is None:
+            self._progress.base_failure = Failure("WalGap", f"The archive has a gap. {_AFTER_GAP}")
+        self._copier = SegmentCopier(live, folder, self._coverage, archived)
+        return self._copier
+
+    async def _store_history(self) -> None:
+        """A server that was once promoted or recovered has a history file for its timeline."""
+        name = WalName(history_file(self._live.facts.timeline), "history")
+        content = await self._live.read_beginning(name, TEXT_LIMIT)
+        if content and not await in_thread(lambda: self._folder.wal.has(name)):
+            await in_thread(lambda: self._folder.publish(name, content))
+
+    def _skip_gap(self, copier: SegmentCopier, cause: Refused) -> None:
+        """The segments after a lost one are of no use, so continue with the open one."""
+        copier.archived = self._connected_from = self._coverage.latest.closed
+        message = f"{cause} {_AFTER_GAP}"
+        self._progress.base_failure = Failure("WalGap", message)
+        self._request.on_warning("WalGap", message)
+
+    async def _keep_base_backups(self) -> None:
+        inspected_at = time.monotonic()
+        while True:
+            await asyncio.sleep(POLL_SECONDS)
+            if self._copier is None:
+                continue
+            if time.monotonic() - inspected_at > _INSPECTION_SECONDS:
+                inspected_at = time.monotonic()
+                with contextlib.suppress(MatriarchError):  # The uploads report a failing store.
+                    self._bases = await in_thread(lambda: self._folder.bases(self._live.facts.timeline))
+            if self._is_base_due():
+                await self._take_base_backup()
+            elif time.monotonic() - self._progress.retention_at > RETENTION_SECONDS:
+                await self._apply_retention()
+
+    def _is_base_due(self) -> bool:
+        progress = self._progress
+        if progress.upload_failure is not None or self._is_far_behind or time.monotonic() < progress.base_not_before:
+            return False
+        return is_base_due(self._bases, self._connected_from, self._archived, datetime.now(UTC))
+
+    async def _take_base_backup(self) -> None:
+        progress = self._progress
+        folder = self._folder
+
+        def check() -> None:
+            folder.require_reserve()
+            if self._is_far_behind:  # The backup's own slot would retain the WAL that the archiver has given up.
+                raise Unavailable("The base backup was abandoned, because the store is too slow for the server's WAL.")
+
+        try:
+            body = await take_base_backup(self._request.server, folder, check)
+            self._bases = await in_thread(lambda: folder.bases(self._live.facts.timeline))
+        except MatriarchError as error:
+            progress.base_failures += 1
+            progress.base_failure = Failure.of(error)
+            delay = backoff(progress.base_failures, _MAX_RETRY_SECONDS, _MAX_BASE_RETRY_SECONDS)
+            progress.base_not_before = time.monotonic() + delay
+            return
+        progress.base_failures = 0
+        if self._has_base:
+            progress.base_failure = None
+        message = f"Stored {body.file} ({size(body.stored_size)}) in {folder.store.address}."
+        self._request.on_event("BaseBackupComplete", message)
+
+    async def _apply_retention(self) -> None:
+        request = self._request
+        self._progress.retention_at = time.monotonic()
+        try:
+            deleted = await in_thread(lambda: apply_retention(self._folder, request.retention_days, self._stop))
+        except MatriarchError as error:
+            request.on_warning("RetentionFailed", str(error))
+            return
+        if deleted:
+            request.on_event("BackupsExpired", deleted)

@@ -1,0 +1,129 @@
+"""The folder in a store that one server archives to. All calls block."""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+
+from matriarch.backup.postgresql.continuous.requirements import SLOT_PREFIX
+from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
+from matriarch.backup.postgresql.wal_archive.listing import open_reader, read_listing
+from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.restorable import base_of
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.digests import short_digest
+from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.progress import size
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.continuous_wal import MAX_BASES_PER_HOUR
+from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord
+from matriarch.postgres.lsn import SEGMENT_SIZE
+from matriarch.postgres.timeline import WalPosition
+from matriarch.repository import ownership
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.names import timestamp
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
+
+_STORE_OUTAGE = 10.0  # Seconds that one call waits for the store. The archiver's own backoff then takes over.
+_RESERVED_FRACTION = 0.1
+_MAX_RESERVE = 5 << 30  # bytes
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveEnd:
+    last: WalName
+    connected_from: int
+    """An LSN from which the archive reaches `last` without a gap. There may be more WAL before it."""
+
+
+def good_bases(store: Store, keys: tuple[Kek, ...], limit: int) -> list[StoredBackup]:
+    """Return the newest physical backups that these keys can restore."""
+    index = ManifestIndex(store)
+    inspector = Inspector(store, index, keys)
+    bases = []
+    for manifest in index.walk():
+        if manifest.body.physical is None:
+            continue
+        backup = inspector.inspect(manifest)
+        if backup.is_good and backup.opens:
+            bases.append(backup)
+        if len(bases) == limit:
+            break
+    return bases
+
+
+class ArchiveFolder:
+    def __init__(self, spec: StoreSpec, keys: tuple[Kek, ...], system: int, stop: StopFlag) -> None:
+        """Without `keys`, nothing is encrypted. Nothing is contacted yet."""
+        self.spec = spec
+        self.keys = keys
+        self.system = system
+        self.store = open_store(spec, stop, outage=_STORE_OUTAGE)
+        self.wal = open_reader(self.store, keys, system)
+
+    def claim(self) -> str:
+        """Claim the folder, and return the name of its replication slot. Raises Refused."""
+        if self.keys and not self.keys[0].opens:
+            raise Refused(
+                "Continuous backups must decrypt the WAL that they have stored, to compare it with the server's, but "
+                f"{self.keys[0].id} is a public key. Give the private key. Scheduled backups continue.",
+                reason=Reason.BAD_KEY,
+            )
+        self.store.check()
+        if not ownership.claim(self.store, None, str(self.system), timestamp(self.store.now())):
+            raise Refused(
+                f"{self.store.address} does not support conditional writes (If-None-Match), so a copy of this server "
+                "could overwrite its WAL. Use another store for continuous backups. Scheduled backups continue.",
+                reason=Reason.STORE_OVERWRITES,
+            )
+        # A directory can have another path in each container, but its owner file has the time of the claim.
+        address = "" if self.spec.local else self.store.address
+        return SLOT_PREFIX + short_digest(f"{address} {self.store.get(ownership.OWNER)!r}", length=16)
+
+    def bases(self, timeline: int) -> list[BaseBackup]:
+        newest = [base_of(backup.manifest.body) for backup in good_bases(self.store, self.keys, MAX_BASES_PER_HOUR)]
+        return [base for base in newest if base.timeline == timeline]
+
+    def find_end(self) -> ArchiveEnd | None:
+        """Return None if the folder has no WAL. Usually, only the WAL after the newest base backup is listed."""
+        listing = None
+        for backup in good_bases(self.store, self.keys, 1):
+            base = base_of(backup.manifest.body)
+            listing = read_listing(self.store, WalPosition(base.timeline, base.stop - SEGMENT_SIZE))
+        if listing is None or listing.last_segment is None:
+            listing = read_listing(self.store)
+        if (last := listing.last_segment) is None:
+            return None
+        return ArchiveEnd(last.name, listing.segments.ranges[-1].first * SEGMENT_SIZE)
+
+    def publish(self, name: WalName, data: bytes) -> None:
+        """Raises Refused (SplitBrain) if the folder has other WAL under this name."""
+        self.require_reserve()
+        self.wal.put(name, data)
+
+    def record_complete(self, next_segment: WalName, until: datetime) -> None:
+        """Store that the segments before `next_segment` have every commit up to `until`."""
+        write_idle_record(self.wal, IdleRecord(next_segment.text, until))
+
+    def require_reserve(self) -> None:
+        """A local store often shares its disk with the database. Raises Unavailable (StoreFull)."""
+        if self.spec.local is None:
+            return
+        try:
+            usage = shutil.disk_usage(Path(self.spec.local.path))
+        except OSError:  # The next write reports that.
+            return
+        reserve = min(int(usage.total * _RESERVED_FRACTION), _MAX_RESERVE)
+        if usage.free < reserve:
+            raise Unavailable(
+                f"Continuous backups are paused, because {self.store.address} has only {size(usage.free)} free, and "
+                f"they leave {size(reserve)} for other programs. Free some space, lower BACKUP_RETENTION_DAYS, or use "
+                "a bucket.",
+                reason=Reason.STORE_FULL,
+            )

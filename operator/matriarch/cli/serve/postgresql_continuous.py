@@ -1,0 +1,95 @@
+"""The continuous backup of a PostgreSQL server in `matriarch serve`: one archiver for each store."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from functools import cache, partial
+
+from matriarch.backup.continuous import ContinuousState
+from matriarch.backup.postgresql.continuous import archiver
+from matriarch.backup.postgresql.continuous.archiver import ArchiveRequest, ServerArchiver
+from matriarch.backup.postgresql.continuous.recovery_check import find_missing, read_needs
+from matriarch.backup.postgresql.continuous.requirements import URL_SETTING
+from matriarch.cli.serve.backups import Backups
+from matriarch.cli.serve.settings import Settings
+from matriarch.cli.standalone.backups.archived_server import archive_server
+from matriarch.cli.standalone.backups.own_folder import folder_for_backup, identify
+from matriarch.cli.standalone.context import STORE_OUTAGE
+from matriarch.common.cancellation import together
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.reasons import Reason
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.factory import open_store
+from matriarch.sql.server import Server
+from matriarch.sql.sessions import DRIVER_ERRORS
+
+_CHECK_RETRY_SECONDS = 30.0
+_SCOPE = (
+    "Continuous backups store all databases of the server, and anyone with the key can read them. Unlogged tables "
+    "come back empty."
+)
+
+
+class PostgresWorker:
+    def __init__(self, settings: Settings, name: str, backups: Backups) -> None:
+        self._settings = settings
+        self._backups = backups
+        self._subject = f"Database/{name}"
+        self._open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
+        policy = settings.backups
+        self._archivers = [
+            ServerArchiver(
+                ArchiveRequest(
+                    server=archive_server(settings.url),
+                    store=spec,
+                    keys=policy.archive_keys,
+                    interval=max(policy.sync_interval, archiver.MIN_INTERVAL),
+                    retention_days=policy.retention_days,
+                    find_folder=partial(self._find_folder, spec),
+                    on_event=self._record,
+                    on_warning=partial(self._record, warning=True),
+                )
+            )
+            for spec in settings.stores
+        ]
+
+    @property
+    def state(self) -> ContinuousState:
+        """The recovery point is that of the store that is furthest behind, which may be the only one to survive."""
+        states = [each.state for each in self._archivers]
+        points = [state.recovery_point for state in states if state.recovery_point is not None]
+        failure = next((state.failure for state in states if state.failure is not None), None)
+        return ContinuousState(min(points, default=None), failure)
+
+    async def run(self) -> None:
+        self._record("ContinuousBackupScope", _SCOPE)
+        await together(self._check_this_machine(), *(each.run() for each in self._archivers))
+
+    def _record(self, reason: str, message: str, *, warning: bool = False) -> None:
+        self._backups.invalidate()
+        self._backups.operations.record(self._subject, reason, message, warning=warning)
+
+    async def _find_folder(self, spec: StoreSpec, system: int) -> StoreSpec:
+        url = self._settings.url
+        if (await identify(url)).system_identifier != str(system):
+            raise Refused(
+                f"{URL_SETTING} leads to another server than the database's URL. Correct or remove it.",
+                reason=Reason.BAD_SPEC,
+            )
+        return await folder_for_backup(spec, self._open_folder, url)
+
+    async def _check_this_machine(self) -> None:
+        """The archive is kept up regardless, because another machine may be able to restore it."""
+        while True:
+            with contextlib.suppress(MatriarchError, *DRIVER_ERRORS):  # The archivers report a lost server.
+                needs = await read_needs(Server.from_url(self._settings.url))
+                break
+            await asyncio.sleep(_CHECK_RETRY_SECONDS)
+        try:
+            missing = await find_missing(needs)
+        except (MatriarchError, *DRIVER_ERRORS) as error:
+            missing = [f"A temporary server failed: {error}"]
+        if missing:
+            message = f"This machine cannot restore or drill the continuous backup yet. {' '.join(missing)}"
+            self._record("RecoveryNotPossibleHere", message, warning=True)

@@ -1,0 +1,175 @@
+"""Restores, drills and undo from the archive of `serve --continuous`."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.postgres.continuous.machine import eventually
+
+
+@pytest.mark.parametrize("major", [15, 16, 17, 18])
+def test_restore_to_a_time_replaces_only_the_projects_database(new_server, new_project, major):
+    server = new_server(major)
+    server.sql("CREATE DATABASE other; \n\\c other\nCREATE TABLE note (id int)")
+    project = new_project(server)
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete")
+    server.add_note(1)
+    before_mistake = server.add_note(2)
+    server.sql("DELETE FROM note WHERE id = 1")
+    server.sql("INSERT INTO note VALUES (7)", database="other")
+
+    restored = project.run("restore", "--target-time", before_mistake, "--yes")
+
+    assert server.notes() == [1, 2]
+    assert server.notes("other") == [7]
+    assert [server.notes(kept) for kept in restored["kept"]] == [[2]]
+    # The restore itself is in the WAL, so the same archive continues.
+    project.await_archived(server.add_note(3))
+    drill = project.run("drill", "--query", "SELECT array_agg(id ORDER BY id) = '{1,2,3}' FROM note")
+    assert drill["queries"] == 1
+    assert serve.log.count("BaseBackupComplete") == 1
+    assert "RecoveryNotPossibleHere" not in serve.log
+
+
+def test_plain_restore_goes_to_the_end_unless_the_database_was_emptied(new_server, new_project):
+    server = new_server()
+    server.sql("INSERT INTO note SELECT generate_series(1, 3); CREATE UNLOGGED TABLE cache AS SELECT 1")
+    project = new_project(server)
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete")
+    serve.await_event("BackupComplete")
+    serve.stop()
+    server.add_note(4)  # The command archives this itself.
+
+    assert project.run("restore", "--dry-run")["replaces"]
+    assert project.refusal("restore") == "Usage"
+    restored = project.run("restore", "--yes")
+    assert restored["state_time"] is not None
+    assert server.notes() == [1, 2, 3, 4]
+    assert any("cache" in warning for warning in restored["warnings"])
+
+    before_loss = server.now()
+    server.sql("DELETE FROM note")
+    assert project.refusal("restore", "--yes") == "BackupAmbiguous"
+    server.sql("DROP DATABASE shop", database="postgres")
+    assert project.refusal("restore", "--yes") == "BackupNotFound"
+    assert project.refusal("restore", "--yes", "--target-time", "2020-01-01T00:00:00Z") == "TargetTooEarly"
+    assert project.refusal("restore", "--yes", "--target-time", "2120-01-01T00:00:00Z") == "TargetTooLate"
+    project.run("restore", "--yes", "--target-time", before_loss)
+    assert server.notes() == [1, 2, 3, 4]
+
+
+def test_copies_and_tables_are_restored_beside_the_database(new_server, new_project):
+    server = new_server(15)
+    project = new_project(server)
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete")
+    serve.stop()
+    earlier = server.add_note(1)
+    server.add_note(2)
+
+    project.run("restore", "--table", "note", "--into-schema", "old", "--target-time", earlier)
+    project.run("restore", "--to", server.url(database="copy"), "--target-time", earlier)
+
+    assert server.sql("SELECT id FROM old.note") == ["1"]
+    assert server.notes("copy") == [1]
+    assert server.notes() == [1, 2]
+
+
+def test_owner_is_archived_through_a_separate_login(new_server, new_project):
+    server = new_server()
+    project = new_project(server, "app")
+    serve = project.serve()
+    serve.await_event("ContinuousBackupFailed")
+    serve.await_event("BackupComplete")
+    serve.stop()
+    (advice,) = re.findall(r"CREATE ROLE .* TO continuous_backup;", serve.log)
+    server.sql(advice, database="postgres")
+    project.settings["BACKUP_CONTINUOUS_URL"] = server.url("continuous_backup", "postgres")
+
+    project.serve().await_event("BaseBackupComplete")
+    earlier = server.add_note(1)
+    server.add_note(2)
+    project.run("restore", "--target-time", earlier, "--yes")
+
+    assert server.notes() == [1]
+    assert server.sql("SELECT rolreplication FROM pg_roles WHERE rolname = 'app'") == ["f"]
+
+
+@pytest.mark.parametrize("major", [17, 18])
+def test_undo_needs_no_options_in_a_project(new_server, new_project, major):
+    server = new_server(major)
+    server.sql("INSERT INTO note SELECT generate_series(1, 50)")
+    project = new_project(server)
+    project.serve().await_event("BaseBackupComplete")
+    server.sql("DELETE FROM note WHERE id > 2")
+    server.add_note(99)
+
+    (mistake,) = [entry for entry in project.run("undo")["transactions"] if entry["tables"][0]["deleted"]]
+    command = mistake["undo_command"].split(" ")[1:]
+    assert project.refusal(*command, "--apply") == "Usage"
+    project.run(*command, "--apply", "--yes")
+
+    assert server.notes() == [*range(1, 51), 99]
+
+
+def test_directory_is_recovered_without_the_compiled_client(new_server, new_project):
+    server = new_server(15)
+    project = new_project(server)
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete")
+    earlier = server.add_note(1)
+    project.await_archived(server.add_note(2))
+    serve.stop()
+    server.stop()
+    shutil.rmtree(server.data)
+
+    project.run("restore", "--to-directory", server.data, "--target-time", earlier)
+    with (server.data / "postgresql.auto.conf").open("a") as file:
+        file.write(f"listen_addresses = '127.0.0.1'\nport = {server.port}\n")
+    (server.data / "pg_hba.conf").write_text("host all all 127.0.0.1/32 trust")
+    command = [sys.executable, "-m", "matriarch.cli.main", "wal", "--store", project.store_path]
+    if server.account:  # `wal` runs as the server's user, who may lack access to this Python.
+        subprocess.run(["chown", "-R", "nobody", server.data], check=True)
+        reading = [f"--{kind}-caps=+dac_read_search" for kind in ("inh", "ambient")]
+        command = ["setpriv", "--reuid=nobody", *reading, *command]
+    with subprocess.Popen([*command, "--directory", server.data], cwd=project.folder, env=project.environment) as wal:
+        try:
+            eventually(server.data.with_name("data.wal.replies").exists, "`matriarch wal` listens")
+            server.start()
+        finally:
+            wal.terminate()
+    assert server.notes() == [1]
+
+    # The recovered server has a new timeline.
+    serve = project.serve()
+    serve.await_event("WalDiverged")
+    serve.await_event("BaseBackupComplete")
+    earlier = server.add_note(3)
+    server.add_note(4)
+    project.run("restore", "--target-time", earlier, "--yes")
+    assert server.notes() == [1, 3]
+
+
+def test_each_store_gets_its_own_archive_even_without_encryption(new_server, new_project):
+    server = new_server(15)
+    project = new_project(server, BACKUP_ENCRYPTION="false")
+    (second := project.folder / "second").mkdir()
+    project.settings["BACKUP_STORE"] += f",{second}"
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete", 2)
+    assert "ContinuousBackupFailed" not in serve.log
+    serve.stop()
+    shutil.rmtree(project.store_path)
+    earlier = server.add_note(1)
+    server.add_note(2)
+
+    project.run("restore", "--target-time", earlier, "--yes")
+    assert server.notes() == [1]
+    project.run("drill", "--query", "SELECT count(*) = 1 FROM note WHERE id = 1")
