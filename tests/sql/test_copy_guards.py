@@ -82,14 +82,18 @@ def test_values_behind_disabled_triggers_fail_the_copy(source, target, secret, s
     assert files_containing(target, secret) == []
 
 
-def test_skipped_rows_and_matches_from_a_log_are_reported(source, target, secret, scrub):
+def test_addresses_in_skipped_rows_and_from_a_log_fail_a_strict_scrub(source, target, secret, scrub):
     source.sql("""
         CREATE TABLE member AS SELECT id, id || '@real.example' AS email, CASE WHEN id < 20 THEN 'coach' END AS role
             FROM generate_series(1, 200) id;
-        CREATE TABLE login_history AS SELECT 'visitor@real.example' AS email;
+        CREATE TABLE login_history AS
+            SELECT 'visitor' || id || '@real.example' AS email FROM generate_series(1, 50) id;
         CREATE TABLE sent_mail AS TABLE login_history""")
     script = "UPDATE member SET email = id || '@example.com' WHERE role <> 'admin'; TRUNCATE login_history"
-    result = scrub(script, "--strict-scrub")
+    with pytest.raises(CommandError, match=r"member\.email \(181\), sent_mail\.email \(50\).*VerificationFailed"):
+        scrub(script, "--strict-scrub")
+
+    result = scrub(script)
     assert result["scrub_check"]["unchanged"] == [{"column": "member.email", "unchanged": 181, "sampled": 200}]
     assert result["scrub_check"]["repeated_in"] == ["sent_mail.email"]
     assert all(column in str(result["warnings"]) for column in ("member.email", "sent_mail.email"))
