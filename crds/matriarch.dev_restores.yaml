@@ -2039,6 +2039,12 @@ spec:
                               x-kubernetes-validations:
                                 - message: must be a size such as 10Gi or 500Mi, without a space or a final B
                                   rule: self.matches(r'^(\d+(\.\d+)?|\.\d+)([eE][-+]?\d{1,2}|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$')
+                            stallTimeoutSeconds:
+                              description: 'How long a Migration or an in-place Restore keeps clients stopped for a backup
+                                that makes no progress. It then fails, and changes nothing. Default: 90.'
+                              maximum: 86400
+                              minimum: 10
+                              type: integer
                         image:
                           description: Defaults to the source cluster's image.
                           maxLength: 512

@@ -113,13 +113,13 @@ def start_application(cluster: Cluster) -> None:
     cluster.kubectl.run("rollout", "status", "deployment", APPLICATION, "-n", cluster.namespace)
 
 
-def _apply_migration(cluster: Cluster, files: dict[str, str], settings: Object) -> None:
+def apply_migration(cluster: Cluster, files: dict[str, str], settings: Object) -> None:
     config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": APPLICATION}, "data": files}
     spec = {"cluster": cluster.name, "tool": "sql", "source": {"configMap": {"name": APPLICATION}}, **settings}
     cluster.kubectl.apply(config_map, resource("Migration", APPLICATION, spec), namespace=cluster.namespace)
 
 
-def _read_migration(cluster: Cluster) -> Object:
+def read_migration(cluster: Cluster) -> Object:
     """Return the Migration, or raise DevError if it has failed."""
     migration = cluster.kubectl.require("migration", APPLICATION, cluster.namespace)
     if has_condition(migration, "Stalled"):
@@ -127,14 +127,14 @@ def _read_migration(cluster: Cluster) -> Object:
     return migration
 
 
-def _wait_for_migration(cluster: Cluster) -> None:
-    wait("the end of the Migration", lambda: has_condition(_read_migration(cluster), "Ready"), timeout=TIMEOUT)
+def wait_for_migration(cluster: Cluster) -> None:
+    wait("the end of the Migration", lambda: has_condition(read_migration(cluster), "Ready"), timeout=TIMEOUT)
 
 
 def start_history(cluster: Cluster) -> None:
     """Deploy a first migration to the empty database. One with tables but no history would have to be adopted."""
-    _apply_migration(cluster, FIRST_MIGRATION, {"backup": {"enabled": False}})
-    _wait_for_migration(cluster)
+    apply_migration(cluster, FIRST_MIGRATION, {"backup": {"enabled": False}})
+    wait_for_migration(cluster)
     cluster.kubectl.delete("migration", APPLICATION, cluster.namespace)
 
 
@@ -143,11 +143,11 @@ def migrate(cluster: Cluster) -> float:
     kubectl = cluster.kubectl
     files = {**FIRST_MIGRATION, "002_note.sql": "ALTER TABLE t1 ADD COLUMN note text;"}
     settings = {"backup": {"method": "physical"}, "applicationSelector": {"matchLabels": {"app": APPLICATION}}}
-    _apply_migration(cluster, files, settings)
+    apply_migration(cluster, files, settings)
 
     def wait_for_replicas(count: int) -> float:
         def is_scaled() -> bool:
-            _read_migration(cluster)
+            read_migration(cluster)
             return bool(kubectl.require("deployment", APPLICATION, cluster.namespace)["spec"]["replicas"] == count)
 
         wait(f"the application with {count} replicas", is_scaled, timeout=TIMEOUT, poll=0.25)
@@ -155,6 +155,6 @@ def migrate(cluster: Cluster) -> float:
 
     stopped = wait_for_replicas(0)
     started = wait_for_replicas(1)
-    _wait_for_migration(cluster)
+    wait_for_migration(cluster)
     cluster.database().execute("SELECT note FROM t1 LIMIT 1")
     return started - stopped

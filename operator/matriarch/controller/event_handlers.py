@@ -19,18 +19,19 @@ from typing import Any
 import kopf
 
 from matriarch.controller import cancel, restored_objects
+from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.cluster.facts import is_ready
 from matriarch.controller.cluster.gather import LISTED
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.decide.ha.lease_codec import ANNOTATION, text_without_wal_positions
-from matriarch.decide.objects import status_of
+from matriarch.decide.objects import labels_of, status_of
 from matriarch.kube.cancel_requests import requests_of
 from matriarch.kube.client import Kube
 from matriarch.kube.kinds import GROUP, KINDS
 from matriarch.kube.watch import follow_objects
-from matriarch.resources.names import CLUSTER_LABEL, MANAGED_BY, NAME
+from matriarch.resources.names import BACKUP_OF_LABEL, CLUSTER_LABEL, MANAGED_BY, NAME
 from matriarch.resources.restored import needs_review
 
 OWNED = (*LISTED, "Lease", "Job")
@@ -138,6 +139,9 @@ class EventHandlers:
             # An election cannot wait for the routine work of a new leader.
             is_routine = listed and is_ready(status_of(body))
             self._put(Key("Election", metadata["namespace"], cluster), None if is_routine else 0)
+        if kind == "Pod" and not listed and (backed_up := _cluster_of_finished_backup(body)):
+            # The Job shows its Pod's end about two seconds later, and a stopped application may be waiting.
+            self._put(Key(OF_CLUSTER, metadata["namespace"], backed_up), 0)
         for key in owners(body, self.roots):
             delay = EVENT_DELAY if kind in ("Lease", "Pod") and key.kind == "DatabaseCluster" else 0
             self._put(key, None if listed else delay)
@@ -154,6 +158,13 @@ class EventHandlers:
             return False
         self._seen[key] = content
         return True
+
+
+def _cluster_of_finished_backup(pod: Mapping[str, Any]) -> str | None:
+    labels = labels_of(pod)
+    containers = status_of(pod).get("containerStatuses") or ()
+    has_ended = any("terminated" in container.get("state", {}) for container in containers)
+    return labels.get(BACKUP_OF_LABEL) if has_ended and labels.get("matriarch.dev/job") == "backup" else None
 
 
 def _show(event: Mapping[str, Any], body: Mapping[str, Any]) -> None:

@@ -23,6 +23,9 @@ from matriarch.decide.jobs import (
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
 
+STALL_TIMEOUT = timedelta(seconds=90)
+"""The default for `stalled_backup`. With the delays of reports and polls, clients are back within two minutes."""
+
 
 class WaitState(Enum):
     ABSENT = auto()
@@ -88,3 +91,18 @@ def await_backup(backup: BackupOutcome | None) -> Awaited:
     if (defect := backup.defect) is not None:
         return Awaited(WaitState.FAILED, defect.reason, f"Backup {backup.name} cannot be relied on. {defect.message}")
     return Awaited(WaitState.SUCCEEDED)
+
+
+def stalled_backup(backup: BackupOutcome, since: datetime | None, now: datetime, limit: timedelta) -> str | None:
+    """Return a sentence if an unfinished Backup has made no progress for `limit`, while clients wait for it.
+
+    A running Job that never reports is not judged, because a NetworkPolicy may keep it from the API server. Neither is
+    SQLite's snapshot, which has no counter and does not use the store.
+    """
+    is_held_up = bool(backup.waiting) or backup.reason == "Retrying"
+    if since is None or not (is_held_up or (backup.progress_at is not None and backup.progress_step != "Copying")):
+        return None
+    if now - max(since, backup.progress_at or since) <= limit:
+        return None
+    cause = backup.message if is_held_up else "Check the store. If it is sound, raise spec.backup.stallTimeoutSeconds."
+    return f"Backup {backup.name} made no progress for {limit.total_seconds():.0f} s. {cause}"

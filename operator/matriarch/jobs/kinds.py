@@ -17,7 +17,16 @@ from matriarch.jobs.locate_spec import LocateTask
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
-from matriarch.jobs.spec import BackupTask, MaintenanceTask, RecoverTask, RestoreTask, TablesTask, Task, VerifyTask
+from matriarch.jobs.spec import (
+    BackupTask,
+    MaintenanceTask,
+    ProbeTask,
+    RecoverTask,
+    RestoreTask,
+    TablesTask,
+    Task,
+    VerifyTask,
+)
 from matriarch.jobs.topology_spec import ConvertTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.repository.spec import Retention
@@ -210,6 +219,13 @@ KINDS = (
         handler="matriarch.backup.predecessors:run",
         entry_point="matriarch.backup.job",
         label="predecessor",
+    ),
+    JobKind(
+        task="probe",
+        payload=ProbeTask,
+        handler="matriarch.backup.store_probe:run",
+        entry_point="matriarch.backup.job",
+        label="probe",
     ),
     JobKind(
         task="locate",

@@ -50,7 +50,7 @@ KEY_FOLDER = "/etc/matriarch/key"
 
 Task = Literal[
     "backup", "restore", "recover", "verify", "retain", "drill", "tend", "migrate", "rehearse", "maintain", "compare",
-    "upgrade", "predecessor", "locate", "convert", "tables", "undo",
+    "upgrade", "predecessor", "locate", "convert", "tables", "undo", "probe",
 ]  # fmt: skip
 
 
@@ -63,6 +63,14 @@ class Exit(enum.IntEnum):
     REFUSED = 20
     CORRUPT = 30
     CANCELLED = 143
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProbeTask:
+    """Try whether a backup could be written to the store."""
+
+    sqlite: bool = False  # the engine that claims an unused folder
+    outage: int = 20  # seconds for which an unavailable store is retried
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -230,6 +238,7 @@ class JobSpec:
     maintain: MaintainTask | None = field(default=None, metadata=LEFT_OUT)
     locate: LocateTask | None = field(default=None, metadata=LEFT_OUT)
     predecessor: PredecessorTask | None = field(default=None, metadata=LEFT_OUT)
+    probe: ProbeTask | None = field(default=None, metadata=LEFT_OUT)
     upgrade: UpgradeTask | None = field(default=None, metadata=LEFT_OUT)
 
     def __post_init__(self) -> None:

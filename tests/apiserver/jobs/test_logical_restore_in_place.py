@@ -15,13 +15,14 @@ import pytest
 from matriarch.common.reasons import Reason
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application
+from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
 from matriarch.resources import names
 from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.config import KEY
 from matriarch.resources.jobs.job import labels
-from tests.apiserver.backup_world import World, backup_result, failed_result, status_and_reason, task_of
+from tests.apiserver.backup_world import S3, World, backup_result, failed_result, status_and_reason, task_of
 from tests.apiserver.jobs.restores import complete_verify_job, restore_result, step_states
 from tests.apiserver.replacing_world import Orders, create_orders_cluster
 
@@ -436,3 +437,36 @@ async def test_restore_from_a_schedule_ignores_a_backup_that_finished_after_the_
     task = task_of(check).verify
     assert task is not None
     assert task.backup == chosen
+
+
+async def move_default_store(world: World) -> None:
+    second = {"name": "second", "s3": S3["s3"] | {"bucket": "other"}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"backup": {"stores": [second, S3]}}})
+
+
+async def test_application_runs_until_the_safety_backups_store_accepts_a_write(world: World) -> None:
+    await set_up_application(world)
+    await move_default_store(world)
+    await request_restore(world)
+    assert status_and_reason(await complete_verify_job(world, "back"), "Ready") == ("False", "CheckingStore")
+    (job,) = await world.jobs("probe")
+    assert task_of(job).store.s3.bucket == "other"
+    assert (await workload_replicas(world))["web"] == 3
+
+    await world.complete_job(job, Result(ok=True, task="probe", reason=Reason.COMPLETED, message="Done."))
+    await world.reconcile("Restore", "back")
+    assert (await workload_replicas(world))["web"] == 0
+
+
+async def test_restore_gives_up_on_the_safety_backups_store_with_the_application_running(world: World) -> None:
+    await set_up_application(world)
+    await move_default_store(world)
+    await request_restore(world)
+    await complete_verify_job(world, "back")
+    (job,) = await world.jobs("probe")
+    await world.fail_job(job, failed_result("probe", Reason.STORE_UNAVAILABLE, "It does not respond."))
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Ready") == ("False", "WaitingForStore")
+
+    world.env.clock_offset.seconds += 601
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "SafetyBackupFailed")
+    assert (await workload_replicas(world))["web"] == 3

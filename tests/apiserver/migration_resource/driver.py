@@ -11,6 +11,7 @@ from tests.apiserver.backup_world import ControllerCrash, backup_result, status_
 from tests.e2e.operations import idle_deployment
 
 IMAGE = {"cluster": "orders", "source": {"image": {"name": "shop:1"}}}
+STORE_WORKS = Result(ok=True, task="probe", reason="Completed", message="The store accepts writes.")
 
 
 def migration_result(pending, failure=None, failed=()):
@@ -26,13 +27,15 @@ async def start_migration(world, **spec):
     await world.create("Migration", "shop", {**IMAGE, **spec})
 
 
-async def finish_open_jobs(world, deploy, check=None, rehearsal=None):
+async def finish_open_jobs(world, deploy, check=None, rehearsal=None, probe=STORE_WORKS):
     """Do what Kubernetes would: finish every open Job, and report the Deployment's Pods as gone."""
     for job in await world.jobs():
         if not job["status"].get("conditions"):
             spec = task_of(job)
             if spec.backup is not None:
                 await world.complete_job(job, backup_result(spec.backup.name))
+            elif spec.probe is not None:
+                await (world.complete_job if probe.ok else world.fail_job)(job, probe)
             elif spec.migrate is not None or spec.rehearse is not None:
                 earlier = (check if spec.migrate else rehearsal) or migration_result(2)
                 outcome = deploy if spec.migrate and spec.migrate.action == "deploy" else earlier

@@ -21,7 +21,7 @@ async def test_a_run_survives_a_controller_crash_after_every_write(world):
     found = await reconcile_until(world, "UpToDate", migration_result(0), crash=True)
 
     tasks = [(job["metadata"]["name"].split("-")[1], task_of(job)) for job in await world.jobs()]
-    assert [name for name, _ in tasks if name != "tend"] == ["backup", "check", "deploy", "rehearse"]
+    assert [name for name, _ in tasks if name != "tend"] == ["backup", "check", "deploy", "probe", "rehearse"]
     jobs = dict(tasks)
     assert jobs["backup"].server.prefer == "primary-only"
     assert jobs["rehearse"].rehearse.options.source_digest == jobs["deploy"].migrate.options.source_digest == "d1"

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from matriarch.common.errors import Refused
+from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.event_handlers import EVENT_DELAY, EventHandlers
 from matriarch.controller.queue import Key
 from matriarch.decide.ha.lease import LeaseState
@@ -15,6 +16,7 @@ from matriarch.decide.ha.lease_codec import ANNOTATION, encode, to_manifest
 from matriarch.decide.ha.member import Member
 from matriarch.kube.watch import selectors
 from matriarch.postgres.timeline import WalPosition
+from matriarch.resources.jobs.job import labels as job_labels
 from matriarch.resources.names import CLUSTER_LABEL
 
 A = Member("orders-1", "aa")
@@ -107,3 +109,12 @@ async def test_a_deleted_resource_queues_the_cluster_that_reads_it(kind: str) ->
     body = {"kind": kind, "metadata": {"namespace": "prod", "name": "shop"}, "spec": {"cluster": "orders"}}
     await handlers._resource({"type": "DELETED"}, body)
     assert Key("DatabaseCluster", "prod", "orders") in keys
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"), [("running", []), ("terminated", [(Key(OF_CLUSTER, "prod", "orders"), 0)])]
+)
+async def test_end_of_a_backups_container_is_queued_before_its_job_shows_it(state: str, expected: list) -> None:
+    metadata = {"namespace": "prod", "name": "orders-backup", "labels": job_labels("orders", "backup")}
+    pod = {"kind": "Pod", "metadata": metadata, "status": {"containerStatuses": [{"state": {state: {}}}]}}
+    assert await queued(pod) == expected

@@ -412,6 +412,10 @@ class BackupSettings(Model):
     """Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50 MB of text. The default grows
     with database size, from 256Mi.
     """
+    stall_timeout_seconds: Annotated[int, Field(ge=10, le=86_400)] | None = None
+    """How long a Migration or an in-place Restore keeps clients stopped for a backup that makes no progress. It then
+    fails, and changes nothing. Default: 90.
+    """
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(

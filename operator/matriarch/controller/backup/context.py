@@ -25,6 +25,7 @@ from matriarch.decide.migration.backups import rollback_backups
 from matriarch.decide.objects import labels_of, parse_time, status_of
 from matriarch.decide.restore.live import is_live
 from matriarch.decide.restore.safety_backups import safety_backups
+from matriarch.decide.waits import STALL_TIMEOUT
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
 from matriarch.kube.listing import backups_of, list_if_installed
@@ -80,6 +81,12 @@ class BackupContext:
     @property
     def stores(self) -> Sequence[BackupStore]:
         return self.cluster.spec.backup.stores if self.cluster and self.cluster.spec.backup else []
+
+    @property
+    def stall_timeout(self) -> timedelta:
+        settings = self.cluster.spec.backup if self.cluster is not None else None
+        seconds = settings.stall_timeout_seconds if settings is not None else None
+        return timedelta(seconds=seconds) if seconds else STALL_TIMEOUT
 
     @property
     def archive(self) -> WalArchiveDefaults | None:

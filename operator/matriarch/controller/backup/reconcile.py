@@ -44,7 +44,7 @@ from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, WebhookUnavailable
 from matriarch.repository.names import BackupName, new_id
-from matriarch.resources.backup import RESTORE, SCHEDULE_LABEL
+from matriarch.resources.backup import MIGRATION, RESTORE, SCHEDULE_LABEL
 from matriarch.resources.jobs.job import job_name
 
 
@@ -284,11 +284,13 @@ async def _record_events(env: Env, backup: Object, plan: BackupPlan) -> None:
 
 
 def _wake(env: Env, backup: Object) -> None:
-    """Queue the schedule or Restore that created this finished Backup, and the Backups that wait for it."""
+    """Queue the schedule, Restore or Migration that created this finished Backup, and the Backups that wait for it."""
     namespace = backup["metadata"]["namespace"]
     labels = labels_of(backup)
     if labels.get(SCHEDULE_LABEL):
         env.enqueue("BackupSchedule", namespace, labels[SCHEDULE_LABEL])
     if restore := annotations_of(backup).get(RESTORE):
         env.enqueue("Restore", namespace, restore)
+    if migration := annotations_of(backup).get(MIGRATION):
+        env.enqueue("Migration", namespace, migration)
     env.enqueue(OF_CLUSTER, namespace, backup["spec"]["cluster"])

@@ -10,6 +10,7 @@ from matriarch.api.model import refusals
 from matriarch.common.digests import short_digest
 from matriarch.controller.backup import context
 from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.store_probe import StoreProbe, read_probe
 from matriarch.controller.database.availability import is_changing_data
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import read_job
@@ -20,7 +21,7 @@ from matriarch.controller.migration.target import TargetDatabase, awaited_extens
 from matriarch.controller.operations import import_hold
 from matriarch.controller.restore.application import read_workloads
 from matriarch.decide.backup.outcome import backup_outcome
-from matriarch.decide.jobs import Phase, Result
+from matriarch.decide.jobs import JobState, Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
 from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, MigrationStep, Run
 from matriarch.decide.migration.revision import current_revision
@@ -44,6 +45,7 @@ class Gathered:
     target: TargetDatabase
     job: JobStatus = ABSENT
     report: MigrationResult | None = None
+    probe: StoreProbe | None = None
 
 
 def child_name(migration: Migration, run: Run, purpose: str = "migrate") -> str:
@@ -85,6 +87,7 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         physical=spec.backup_method == "physical",
         rehearses=bool(spec.rehearse),
         restores=spec.on_failure == "restore",
+        stall_timeout=cluster.stall_timeout,
         restores_one_database=spec.restored_database is not None,
         own_tool=spec.tool == "command",
         selector=spec.application_selector.match_labels if spec.application_selector else None,
@@ -114,6 +117,19 @@ async def gather(migration: Migration, env: Env) -> Gathered:
     return await _with_job(facts, cluster, target, child_name(migration, run, run.step), env)
 
 
+async def with_probe(gathered: Gathered, resource: Object, migration: Migration, env: Env) -> Gathered:
+    """Add the store's probe, once the check has ended and the run may stop the application for a backup."""
+    facts = gathered.facts
+    run = facts.run
+    if run is None or run.step is not MigrationStep.CHECK or facts.result is None:
+        return gathered
+    if facts.selector is None or not facts.backs_up:
+        return gathered
+    store = migration.spec.backup.store if migration.spec.backup else None
+    probe = await read_probe(env, gathered.cluster, store, resource, child_name(migration, run, "probe"))
+    return replace(gathered, probe=probe, facts=replace(facts, probe=probe.facts if probe else None))
+
+
 def _interrupting_restore(holder: Operation | None, replacing: list[Object], run: Run | None) -> str | None:
     """A Restore of another database disconnects all clients too, but a run that is still queued can wait for it."""
     if holder is None or holder.kind is not RESTORE:
@@ -128,6 +144,10 @@ async def _with_job(
     facts: MigrationFacts, cluster: BackupContext, target: TargetDatabase, name: str, env: Env
 ) -> Gathered:
     job = await read_job(env, cluster.namespace, name, facts.uid, cluster.now)
+    is_deploy = facts.run is not None and facts.run.step is MigrationStep.DEPLOY
+    if is_deploy and job.job is not None and job.report is not None and job.report.ok:
+        # Its container has exited. The application need not wait until the kubelet has removed the Pod's sandbox.
+        job = replace(job, job=replace(job.job, state=JobState.SUCCEEDED))
     if job.active:
         return Gathered(replace(facts, job=job.job), cluster, target, job)
     pods = await env.kube.list("Pod", cluster.namespace, {"batch.kubernetes.io/job-name": name})

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import datetime, timedelta
 
 from matriarch.api.migration import Migration
 from matriarch.controller.backup.restorability import record_attempt
+from matriarch.controller.backup.store_probe import run_probe
 from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, expire_soon
 from matriarch.controller.metrics.registry import METRICS, forget
 from matriarch.controller.migration import children, topology
-from matriarch.controller.migration.gather import Gathered, gather
+from matriarch.controller.migration.gather import Gathered, gather, with_probe
 from matriarch.controller.migration.status import migration_gauges, migration_status
 from matriarch.controller.migration.tool_login import grant_tool_login, revoke_tool_login
 from matriarch.controller.operations import admission
@@ -20,14 +22,19 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application
 from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.migration.advice import RESOLVE
-from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan, MigrationStep
+from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.migration.plan import asks_for_turn, plan_migration
 from matriarch.decide.objects import status_of
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 
 RUNNING_POLL = 2.0
 """Seconds between reconciles during a run. The application's workloads, the Backup and the Restore are not watched."""
+STOPPED_POLL = 0.25
+"""The same while a stopped application waits for its own Pods or for the deploy. A Backup reports its end itself."""
+QUICK_STEP = timedelta(seconds=15)
+"""Once a step has taken this long, `RUNNING_POLL` adds little to it."""
 WAITING_POLL = 5.0
 IDLE_POLL = 20.0
 """Seconds between reconciles of a finished Migration. A changed ConfigMap is noticed within this time."""
@@ -43,7 +50,7 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
         return None
 
     migration = Migration.model_validate(resource)
-    gathered = await gather(migration, env)
+    gathered = await with_probe(await gather(migration, env), resource, migration, env)
     other_operation = await topology.hold_operation(migration, gathered.facts.run, gathered.cluster, env)
     run = gathered.facts.run
     if run is not None and run.step is MigrationStep.REHEARSE:
@@ -72,9 +79,16 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
         await expire_soon(env, gathered.job.manifest)
     if has_advanced:
         return 0.0
+    if plan.verdict.reason == OperationState.WAITING_FOR_STORE:
+        return WAITING_POLL
     if plan.run is not None and plan.run.step is not None:
-        return RUNNING_POLL
+        return STOPPED_POLL if _is_urgent(plan.run, env.now()) else RUNNING_POLL
     return WAITING_POLL if plan.verdict.readiness is Readiness.WORKING else IDLE_POLL
+
+
+def _is_urgent(run: Run, now: datetime) -> bool:
+    is_polled = run.selector is not None and run.step in (MigrationStep.STOP_APPLICATION, MigrationStep.DEPLOY)
+    return is_polled and run.step_started_at is not None and abs(now - run.step_started_at) < QUICK_STEP
 
 
 async def _execute_action(
@@ -85,6 +99,8 @@ async def _execute_action(
     uid = migration.metadata.uid
     if run is None:
         return
+    if plan.probe is not None and gathered.probe is not None:
+        await run_probe(env, gathered.probe, plan.probe)
     match plan.action:
         case Action.CREATE_JOB:
             members = await topology.read_topology(gathered.cluster, env)
@@ -124,7 +140,9 @@ async def _record(env: Env, resource: Object, gathered: Gathered, plan: Migratio
     before = resource
     resource = await apply_status(env, resource, status, if_same="resourceVersion")
     dependants.notify(env, before, status)
-    if _position(gathered.facts) != _position(plan) or status["phase"] != previous.get("phase"):
+    if plan.verdict.reason == OperationState.WAITING_FOR_STORE:
+        await env.recorder.record(resource, plan.verdict.reason, plan.verdict.message, kind="Warning")
+    elif _position(gathered.facts) != _position(plan) or status["phase"] != previous.get("phase"):
         await record_verdict(env, resource, plan.verdict)
     return resource
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from matriarch.api.restore import CheckedBackup
+from matriarch.controller.backup.store_probe import run_probe
 from matriarch.controller.bootstrap.state import BOOTSTRAP_OF
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent, create_job
@@ -33,6 +34,8 @@ async def create_cluster(env: Env, view: RestoreView, plan: RestorePlan) -> None
 
 
 async def stop_application(env: Env, view: RestoreView, plan: RestorePlan) -> None:
+    if plan.probe is not None and view.probe is not None:
+        await run_probe(env, view.probe, plan.probe)
     for workload in plan.scale:
         await application.stop(env, view.context.namespace, workload, view.restore.metadata.uid)
 

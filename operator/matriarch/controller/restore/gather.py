@@ -10,8 +10,17 @@ from dataclasses import replace
 from datetime import datetime
 
 from matriarch.api.restore import Restore
+from matriarch.common.reasons import Reason
 from matriarch.controller.backup import store
-from matriarch.controller.backup.context import BackupContext, creation_order, creation_time, gather, is_finished
+from matriarch.controller.backup.context import (
+    BackupContext,
+    cluster_store_location,
+    creation_order,
+    creation_time,
+    gather,
+    is_finished,
+)
+from matriarch.controller.backup.store_probe import read_probe
 from matriarch.controller.bootstrap.state import AWAITING_DATA, BOOTSTRAP_OF, awaited_restore, is_searching
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import lifecycle, run_once
@@ -102,6 +111,7 @@ async def read_restore(env: Env, resource: Object, restore: Restore, operations:
         base=backup_outcome(base_name, base) if base is not None else None,
         system=status.recovered.system_identifier if status.recovered is not None else None,
         skip_safety=_skips_safety(restore),
+        stall_timeout=context.stall_timeout,
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
         sqlite=await read_sqlite_facts(env, restore, context, source, step),
     )
@@ -234,6 +244,28 @@ async def read_workloads(env: Env, view: RestoreView) -> None:
         return
     selector = ",".join(f"{label}={value}" for label, value in sorted(labels.items()))
     view.facts = replace(view.facts, selects=selector, workloads=workloads)
+
+
+async def read_store_probe(env: Env, view: RestoreView) -> None:
+    """Add the probe of the safety backup's store, unless a Job of this Restore has just reached it."""
+    facts = view.facts
+    has_stopped = any(workload.stopped_by == facts.uid for workload in facts.workloads)
+    if facts.skip_safety or has_stopped or _has_reached_safety_store(view):
+        return
+    name = job_name(view.context.name, "probe", facts.uid, 1)
+    view.probe = await read_probe(env, view.context, None, view.resource, name)
+    view.facts = replace(facts, probe=view.probe.facts if view.probe is not None else None)
+
+
+def _has_reached_safety_store(view: RestoreView) -> bool:
+    """A store that responds but refuses writes fails the safety backup within seconds, so reading it is enough."""
+    if view.facts.base is not None:
+        return view.facts.base.reason != Reason.STORE_UNAVAILABLE
+    safety = cluster_store_location(view.context, None)
+    source = view.source.place
+    if safety is None or source is None:
+        return False
+    return store.address(replace(safety, folder="")) == store.address(replace(source, folder=""))
 
 
 def _confirmed_cluster(restore: Restore) -> str | None:

@@ -21,6 +21,7 @@ from matriarch.controller.restore.gather import (
     read_leftovers,
     read_prerequisites,
     read_stopping_instances,
+    read_store_probe,
     read_workloads,
 )
 from matriarch.controller.restore.view import RestoreView
@@ -46,7 +47,7 @@ LOGICAL_INTO_NEW_CLUSTER = {
 LOGICAL_IN_PLACE = {
     RestoreStep.CHECK: Step(reads=(read_prerequisites, read_instances, read_workloads)),
     RestoreStep.VERIFY: Step(reads=(read_job, read_instances, ask_source_shipping), action=execute.verify_backup),
-    RestoreStep.STOP_APPLICATION: Step(reads=(read_workloads,), action=execute.stop_application),
+    RestoreStep.STOP_APPLICATION: Step(reads=(read_workloads, read_store_probe), action=execute.stop_application),
     # The cluster's reconciler closes and opens the connection gate when it sees these steps (`client_access.py`).
     RestoreStep.CLOSE: Step(reads=(read_instances,)),
     RestoreStep.SAFETY: Step(action=execute.take_logical_safety_backup),
@@ -70,7 +71,7 @@ PHYSICAL_IN_PLACE = {
         reads=(read_job, compare_versions, read_instances, ask_source_wal), action=execute.verify_backup
     ),
     RestoreStep.BASE_BACKUP: Step(action=execute.take_base_backup),
-    RestoreStep.STOP_APPLICATION: Step(reads=(read_workloads,), action=execute.stop_application),
+    RestoreStep.STOP_APPLICATION: Step(reads=(read_workloads, read_store_probe), action=execute.stop_application),
     RestoreStep.CLOSE: Step(reads=(read_instances,)),
     RestoreStep.SAFETY: Step(action=execute.take_incremental_safety_backup),
     RestoreStep.STOP: Step(reads=(read_stopping_instances,), action=execute.stop_instances),

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from matriarch.api.restore import Restore
 from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.store_probe import StoreProbe
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.decide.restore.facts import Mode, RestoreFacts, RestoreStep
@@ -27,6 +28,7 @@ class RestoreView:
     job_name: str
     """The name that the step's Job has or will get."""
     job: JobStatus = ABSENT
+    probe: StoreProbe | None = None
     facts: RestoreFacts
     """The input of the plan."""
 

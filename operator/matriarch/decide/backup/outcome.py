@@ -51,6 +51,7 @@ class BackupOutcome:
     defect: BackupDefect | None = None
     waiting: str = ""  # why it is not running; empty while it runs
     progress_at: datetime | None = None
+    progress_step: str = ""
     databases: int = 1
     started_at: datetime | None = None
     is_physical: bool = False
@@ -129,6 +130,7 @@ def backup_outcome(name: str, backup: Mapping[str, Any] | None) -> BackupOutcome
         defect=backup_defect(backup),
         waiting=(ready.get("message") or "It has not started.") if is_idle else "",
         progress_at=datetime.fromisoformat(progress_at) if progress_at else None,
+        progress_step=(status.get("progress") or {}).get("step") or "",
         databases=status.get("databases") or 1,
         started_at=parse_time(status.get("startedAt")),
         is_physical=(backup.get("spec") or {}).get("method") == "physical",

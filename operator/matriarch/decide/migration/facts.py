@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from datetime import datetime
+from datetime import datetime, timedelta
 from enum import Enum, StrEnum, auto
 
 from matriarch.decide.backup.outcome import BackupOutcome
+from matriarch.decide.backup.store_probe import ProbeFacts, ProbePlan
 from matriarch.decide.jobs import JobFacts, Phase, Result
 from matriarch.decide.operations.holder import Operation
 from matriarch.decide.restore.facts import Workload
 from matriarch.decide.verdict import Verdict
+from matriarch.decide.waits import STALL_TIMEOUT
 
 
 class MigrationStep(StrEnum):
@@ -126,6 +128,9 @@ class MigrationFacts:
     """The number of pending migrations according to the result; None if it does not tell."""
     refused: str | None = None
     """Why Kubernetes rejected the previous plan's action."""
+    probe: ProbeFacts | None = None
+    """Set after the check, if the store must be tried before the application stops."""
+    stall_timeout: timedelta = STALL_TIMEOUT
     backup: BackupOutcome = field(default_factory=BackupOutcome)
     restore: ChildFacts = field(default_factory=lambda: ChildFacts(name=""))
 
@@ -148,3 +153,4 @@ class MigrationPlan:
     action: Action | None = None
     step_failure: Failure | None = None
     """Why the step that this plan leaves did not succeed."""
+    probe: ProbePlan | None = None

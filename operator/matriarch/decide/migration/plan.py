@@ -1,9 +1,9 @@
 """Decide the next step of a Migration.
 
-A run checks the history, stops the application if asked, takes a backup, rehearses, and deploys. Every step before the
-deploy leaves the database unchanged, so a newer revision can cut it short. Once the deploy's Job exists, the run is
-finished first. Each step is recorded in the status before anything is done for it, so a restarted controller continues
-where the previous one stopped.
+A run checks the history, stops the application if asked, takes a backup, rehearses, and deploys. It stops the
+application only once the store has accepted a write. Every step before the deploy leaves the database unchanged, so a
+newer revision can cut it short. Once the deploy's Job exists, the run is finished first. Each step is recorded in the
+status before anything is done for it, so a restarted controller continues where the previous one stopped.
 
 With a physical backup, the work that grows with the database comes before the application stops; see `backups.py`.
 """
@@ -14,18 +14,23 @@ from dataclasses import replace
 from datetime import timedelta
 
 from matriarch.common.plural import counted
+from matriarch.decide.backup.store_probe import ProbePlan, plan_probe
 from matriarch.decide.jobs import Phase, why_failed
 from matriarch.decide.migration.advice import physical_rollback, with_next_step
 from matriarch.decide.migration.backups import needs_catch_up
 from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
+from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.application import APPLICATION_STOP_TIMEOUT
 from matriarch.decide.verdict import Verdict
-from matriarch.decide.waits import WaitState, await_backup, await_job
+from matriarch.decide.waits import WaitState, await_backup, await_job, stalled_backup
 
 SUPERSEDED = "Superseded"
 INTERRUPTED = "DeployInterrupted"
 """The deploy's Job ended without a result, so only the database can tell what was applied."""
+
+STORE_TIMEOUT = timedelta(hours=24)
+"""How long a run waits for its store. A release should not stop the application days after it was requested."""
 
 _UNCHANGED = "No migration was applied."
 _READ_ONLY_STEPS = (
@@ -163,9 +168,18 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
         return waiting
     if facts.selector is None:
         return _enter(facts, run, MigrationStep.BACKUP if facts.backs_up else MigrationStep.DEPLOY)
+    if facts.probe is not None and (probe := plan_probe(facts.probe)) is not None:
+        return _wait_for_store(facts, run, probe)
     if facts.physical:
         return _enter(facts, replace(run, early_backups=1), MigrationStep.BASE_BACKUP)
     return _enter_stop(facts, run)
+
+
+def _wait_for_store(facts: MigrationFacts, run: Run, probe: ProbePlan) -> MigrationPlan:
+    is_overdue = facts.now - run.started_at > STORE_TIMEOUT
+    if is_overdue and probe.verdict.reason == OperationState.WAITING_FOR_STORE:
+        return _fail(facts, run, Failure("BackupFailed", f"{probe.verdict.message} {_UNCHANGED}"))
+    return MigrationPlan(run, probe.verdict, probe=probe)
 
 
 def _enter_stop(facts: MigrationFacts, run: Run) -> MigrationPlan:
@@ -189,6 +203,9 @@ def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if awaited.state is WaitState.ABSENT:
         return _stay_in_step(run, Action.CREATE_BACKUP)
     if awaited.state is WaitState.RUNNING:
+        stalled = stalled_backup(backup, run.step_started_at, facts.now, facts.stall_timeout)
+        if stalled is not None and run.selector is not None:  # The application is stopped.
+            return _fail(facts, run, Failure("BackupFailed", f"{stalled} {_UNCHANGED}"))
         return _stay_in_step(run, detail=awaited.message)
     if awaited.state is not WaitState.SUCCEEDED:
         return _fail(facts, run, Failure("BackupFailed", f"{awaited.message} {_UNCHANGED}"))

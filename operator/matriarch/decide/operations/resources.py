@@ -148,8 +148,10 @@ def _migration(migration: _Resource) -> Iterator[Operation]:
         return
     allows = {RESTORE}  # a Restore ends the run
     queued_at = None
-    if step == MigrationStep.CHECK:
-        is_checked = run.get("created") and migration.is_waiting
+    if migration.state is OperationState.WAITING_FOR_STORE:  # for as long as an outage lasts
+        allows |= ALL - {MIGRATION}
+    elif step == MigrationStep.CHECK:
+        is_checked = run.get("created") and (migration.is_waiting or migration.state is OperationState.CHECKING_STORE)
         if not is_checked or (migration.spec.get("backup") or {}).get("enabled") is False:
             allows.add(BACKUP)
         if migration.is_waiting or not run.get("created"):

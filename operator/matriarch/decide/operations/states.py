@@ -16,6 +16,9 @@ class OperationState(StrEnum):
     NO_MEMBER = "NoMember"
     JOB_REFUSED = "JobRefused"
     AGENTS_NOT_READY = "AgentsNotReady"
+    # Migration and Restore
+    CHECKING_STORE = "CheckingStore"
+    WAITING_FOR_STORE = "WaitingForStore"
     # Import
     STARTING = "Starting"
     CUTTING_OVER = "CuttingOver"

@@ -9,8 +9,10 @@ deleted. Pure.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import timedelta
 
+from matriarch.decide.backup.store_probe import plan_probe
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep, StepState
 from matriarch.decide.restore.steps import done, failed, in_progress, is_overdue
@@ -18,6 +20,9 @@ from matriarch.decide.verdict import Verdict
 
 APPLICATION_STOP_TIMEOUT = timedelta(minutes=15)
 """How long the application's Pods may take to terminate. This exceeds any usual grace period."""
+
+STORE_TIMEOUT = timedelta(minutes=10)
+"""How long the safety backup's store may refuse writes. The rest of the step's time is for the application's Pods."""
 
 GATE_TIMEOUT = timedelta(minutes=5)
 """How long the instances may take to start refusing clients, or to admit them again."""
@@ -34,6 +39,10 @@ def refuses_clients(steps: Mapping[RestoreStep, StepState]) -> bool:
 def stop_application(facts: RestoreFacts) -> RestorePlan:
     """Scale the selected workloads to zero, and wait until their Pods have terminated."""
     step = RestoreStep.STOP_APPLICATION
+    if facts.probe is not None and (probe := plan_probe(facts.probe)) is not None:
+        if is_overdue(facts, STORE_TIMEOUT):
+            return failed(facts, step, "SafetyBackupFailed", f"{probe.verdict.message} Nothing was changed.")
+        return replace(in_progress(facts, step, probe.verdict, again=POLL_INTERVAL), probe=probe)
     runs = tuple(w for w in facts.workloads if w.replicas > 0)
     ends = tuple(w for w in facts.workloads if w.stopped_by == facts.uid and w.there)
     if not runs and not ends:

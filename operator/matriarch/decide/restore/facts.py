@@ -8,9 +8,11 @@ from datetime import datetime, timedelta
 from enum import StrEnum
 
 from matriarch.decide.backup.outcome import BackupOutcome
+from matriarch.decide.backup.store_probe import ProbeFacts, ProbePlan
 from matriarch.decide.jobs import JobDependency, JobFacts, Phase, Result
 from matriarch.decide.operations.holder import Operation, OperationKind
 from matriarch.decide.verdict import Verdict
+from matriarch.decide.waits import STALL_TIMEOUT
 
 
 class Mode(StrEnum):
@@ -249,6 +251,9 @@ class RestoreFacts:
     safety: BackupOutcome | None
     base: BackupOutcome | None = None
     """The Backup on which the safety backup builds."""
+    probe: ProbeFacts | None = None
+    """Set if the safety backup's store must be tried before clients are stopped."""
+    stall_timeout: timedelta = STALL_TIMEOUT
     operations: tuple[Operation, ...] = ()
     """Those of the target, while an in-place Restore has yet to start."""
     parent: tuple[OperationKind, str] | None = None
@@ -323,5 +328,6 @@ class RestorePlan:
     """Scale the workloads that this Restore stopped back up."""
     lift: bool = False
     """Lift the hold, so that the instances start on the restored data."""
+    probe: ProbePlan | None = None
     finished: bool = False
     requeue: timedelta | None = None

@@ -47,7 +47,7 @@ from matriarch.decide.restore.steps import (
 )
 from matriarch.decide.sqlite import restore as sqlite_restore
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.decide.waits import WaitState, await_backup, await_job
+from matriarch.decide.waits import WaitState, await_backup, await_job, stalled_backup
 
 _NEED_TARGET = (
     RestoreStep.READY,
@@ -299,7 +299,11 @@ def _plan_safety_backup(facts: RestoreFacts) -> RestorePlan:
             "as before."
         )
         return failed(facts, RestoreStep.SAFETY, "SafetyBackupFailed", message)
-    return in_progress(facts, RestoreStep.SAFETY, verdict)
+    stalled = stalled_backup(facts.safety, facts.step_started, facts.now, facts.stall_timeout)
+    if stalled is not None and not facts.safety.waiting:
+        message = f"{stalled} Nothing was changed; the cluster serves its data again."
+        return failed(facts, RestoreStep.SAFETY, "SafetyBackupFailed", message)
+    return in_progress(facts, RestoreStep.SAFETY, verdict, again=application.POLL_INTERVAL)
 
 
 def _prepare(facts: RestoreFacts) -> RestorePlan:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -113,6 +114,19 @@ def test_controller_downtime_does_not_count_against_the_start_timeout() -> None:
     status = restore_status(restore, plan, Mode.REPLACE, now=NOW, job=None, safety="back-before", report=None)
     (start,) = (step for step in status["steps"] if step["name"] == RestoreStep.START)
     assert start["startedAt"] == rfc3339(NOW)
+
+
+@pytest.mark.parametrize(
+    ("step", "silent_seconds", "fails"),
+    [("Dumping", 60, False), ("Dumping", 91, True), ("Copying", 600, False), (None, 600, False)],
+    ids=["advancing", "stalled", "SQLite's snapshot", "a Job that cannot report"],
+)
+def test_stalled_safety_backup_lets_clients_back_in(step: str | None, silent_seconds: int, fails: bool) -> None:
+    progress = {"step": step, "updatedAt": rfc3339(NOW - timedelta(seconds=silent_seconds))} if step else {}
+    safety = backup_outcome("safety", {"status": {"phase": "Running", "progress": progress}})
+    started = NOW - timedelta(hours=1)
+    plan = plan_restore(replace(facts(Mode.IN_PLACE, RestoreStep.SAFETY, safety=safety), step_started=started))
+    assert plan.verdict.reason == ("SafetyBackupFailed" if fails else "SafetyBackup")
 
 
 def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> None:
