@@ -110,6 +110,26 @@ def test_a_schedule_expires_old_backups_and_drills_the_newest(kubectl: Kubectl, 
     assert has_condition(cluster.get(), "BackupHealthy")
 
 
+def test_a_wrong_index_that_an_inspection_finds_is_reported_until_reindex(
+    kubectl: Kubectl, namespace: str, bucket: Object
+) -> None:
+    cluster, application = create_sqlite_cluster(kubectl, namespace, bucket)
+    application.deploy()
+    # The index keeps its number of entries, so the periodic quick check does not notice the change.
+    application.sql(f"{NOTES}; CREATE INDEX by_text ON notes (upper(text))")
+    redefine = "UPDATE sqlite_schema SET sql = 'CREATE INDEX by_text ON notes (text)' WHERE name = 'by_text'"
+    application.sql(f"PRAGMA writable_schema = ON; {redefine}")
+
+    def faults() -> list[str]:
+        return [each["reason"] for each in cluster.status()["conditions"] if each["type"] == "DataIntact"]
+
+    assert matriarch(cluster, "inspect", "integrity", "notes").returncode == 1
+    wait("the condition", lambda: faults() == ["IndexMismatch"] or None, timeout=120, show=cluster.describe)
+    assert has_condition(cluster.get(), "Available")
+    application.sql("REINDEX")
+    wait("the end of the condition", lambda: faults() == [] or None, timeout=180, show=cluster.describe)
+
+
 def test_a_damaged_file_is_reported_and_restored(
     kubectl: Kubectl, namespace: str, bucket: Object, operator: Operator
 ) -> None:
