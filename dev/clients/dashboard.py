@@ -38,7 +38,8 @@ def request(
     plain = socket.create_connection(address or (_address(cluster), 443), timeout=70)
     with closing(HTTPConnection(SERVICE)) as connection:
         connection.sock = ssl.create_default_context(cadata=authority).wrap_socket(plain, server_hostname=SERVICE)
-        target = f"/api/database/{path}?namespace={cluster.namespace}&cluster={cluster.name}"
+        separator = "&" if "?" in path else "?"
+        target = f"/api/database/{path}{separator}namespace={cluster.namespace}&cluster={cluster.name}"
         method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
         connection.request(method, target, content, headers={"Authorization": f"Bearer {token}"})
         response = connection.getresponse()

@@ -2,47 +2,25 @@
 
 from __future__ import annotations
 
-import json
-import threading
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 from matriarch.cli.standalone.backups import notification
 from tests.project_recovery.support import serve_backup, with_shop, write_env_file
+from tests.project_recovery.webhook import webhook
 from tests.sqlite.support import NOTES, execute
 from tests.unit.cli.project.support import KEY, json_output, run
 
-RELEASED_KEYS = {"ok", "state", "database", "name", "backupId", "failedStores", "text"}
+__all__ = ["webhook"]
 
 
 @pytest.fixture
-def hook(clean_environment):
-    """Like Discord, it rejects a message without a `content` of at most 2,000 characters."""
-    hook = SimpleNamespace(received=[], status=204)
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_POST(self):
-            body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            is_valid = 0 < len(body.get("content", "")) <= 2000 and body.keys() >= RELEASED_KEYS
-            if is_valid:
-                hook.received.append(SimpleNamespace(path=self.path, headers=self.headers, **body))
-            self.send_response(hook.status if is_valid else 400)
-            self.end_headers()
-
-        def log_message(self, *_):
-            pass
-
-    with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
-        hook.url = f"http://127.0.0.1:{server.server_port}/t0ken"
-        hook.settings = f"BACKUP_NOTIFY_URL={hook.url}/{{status}}\nBACKUP_ENCRYPTION_KEY={KEY}"
-        execute(Path("app.db"), NOTES)
-        write_env_file("file:./app.db", hook.settings)
-        yield hook
-        server.shutdown()
+def hook(clean_environment, webhook):
+    webhook.settings = f"BACKUP_NOTIFY_URL={webhook.url}/{{status}}\nBACKUP_ENCRYPTION_KEY={KEY}"
+    execute(Path("app.db"), NOTES)
+    write_env_file("file:./app.db", webhook.settings)
+    return webhook
 
 
 def test_every_backup_is_reported_once(hook):

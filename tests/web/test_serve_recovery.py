@@ -133,7 +133,11 @@ async def test_a_failed_store_is_retried_and_each_run_is_reported(tmp_path, monk
     async with Server(receiver) as hook, serve(notify_url=f"{hook.make_url('/')}{{status}}") as running:
         client, backups, settings = running
         task = asyncio.create_task(schedule.run_schedule(backups, settings.backups, "dev"))
-        assert [await reports.get(), await reports.get()] == [("/1", [str(tmp_path / "unmounted")]), ("/0", [])]
+        failure = ("/1", [str(tmp_path / "unmounted")])
+        assert await reports.get() == failure
+        while (report := await reports.get()) == failure:  # A retry may start before the first report has arrived.
+            pass
+        assert report == ("/0", [])
         task.cancel()
         assert (await (await client.get(BACKUPS)).json())["total"] == 2
         assert (await client.get(f"{BACKUPS}?action=health")).status == 200

@@ -6,7 +6,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.controller.autoscaling import reconcile
 from matriarch.reports.insights import History, MetricPoint
 from tests.apiserver.cluster_world import cluster_world
-from tests.unit.cli.test_doctor import replication_checks
+from tests.support.doctor import replication_checks
 
 __all__ = ["cluster_world"]
 

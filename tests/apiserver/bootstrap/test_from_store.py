@@ -29,7 +29,7 @@ from tests.apiserver.backup_world import (
     world,
 )
 from tests.apiserver.recovery_world import backup_file, mark_recovered_cluster_available, recover_result
-from tests.unit.cli.test_doctor import backup_checks, replication_checks
+from tests.support.doctor import backup_checks, replication_checks
 from tests.unit.support.predecessors import History
 from tests.unit.support.stored_backups import KEY, fail_check
 

@@ -8,7 +8,7 @@ from matriarch.kube.client import Kube
 from matriarch.kube.config import Credentials, connection
 from matriarch.kube.kinds import KINDS
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
-from tests.unit.cli.test_doctor import replication_checks
+from tests.support.doctor import replication_checks
 
 __all__ = ["cluster_world"]
 

@@ -122,4 +122,4 @@ def test_forecast(api):
 def test_doctor_checks_all_areas_although_one_is_forbidden(api):
     results = doctor_results("orders", expect=1, **api[1])
     assert results["migrations/access"] == results["backups/logs"] == results["performance/locks"] == "fail"
-    assert (results["performance/resources"], results["replication/nodes"]) == ("warn", "skip")
+    assert (results["performance/resources"], results["replication/nodes"]) == ("warn", "warn")  # It has no status.

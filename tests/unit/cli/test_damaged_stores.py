@@ -32,7 +32,7 @@ from matriarch.web.backend import Selection
 from matriarch.web.kubernetes import clusters
 from matriarch.web.kubernetes.recovery import recovery
 from tests.sqlite.support import execute
-from tests.unit.cli.test_doctor import backup_checks
+from tests.support.doctor import backup_checks
 from tests.unit.support import backups_namespace as kubernetes
 from tests.unit.support.predecessors import PHYSICAL
 from tests.unit.support.stored_backups import add_backup, backup_ids, fail_check, store

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
 import pytest
 
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.migrations import check_migrations
-from matriarch.cli.doctor.replication import check_replication
-from matriarch.cli.kubernetes.doctor import backup_facts, migration_facts, replication_facts
-from matriarch.decide.health.cluster import assess_cluster
+from matriarch.cli.kubernetes.doctor import migration_facts, replication_facts
 from matriarch.decide.migration.facts import MigrationStep
-
-NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
+from tests.support.doctor import backup_checks, replication_checks
 
 
 def resource(*conditions: str, spec: dict | None = None, created: str = "1", **status: object) -> dict:
@@ -28,19 +23,6 @@ def cluster(*conditions: str, spec: dict | None = None, **replica: object) -> di
     backup = {"lastBackup": "nightly", "lastSuccessAt": "2026-11-21T02:00:00Z", "store": "main"}
     healthy = ("Available True PrimaryServes", "SyncDegraded False Synchronous")
     return resource(*conditions, *healthy, spec=spec, primary="orders-1", instanceStatuses=instances, backup=backup)
-
-
-def listed(state: dict) -> tuple:
-    assessment = assess_cluster(state, NOW)
-    return (*assessment.problems, *assessment.advice)
-
-
-def replication_checks(state: dict) -> list:
-    return check_replication(replication_facts(state), listed(state))
-
-
-def backup_checks(state: dict, backups: list) -> list:
-    return check_backups(backup_facts(state, backups, NOW), listed(state))
 
 
 def test_the_cause_of_the_last_failover_is_shown():

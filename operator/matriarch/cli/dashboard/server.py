@@ -7,7 +7,6 @@ import os
 import sys
 import threading
 import webbrowser
-from dataclasses import replace
 from urllib.parse import quote
 
 from aiohttp import web
@@ -39,14 +38,14 @@ def run(name: str | None, namespace: str | None, *, port: int, open_browser: boo
 
 
 def run_local(url: str | None, *, port: int, open_browser: bool) -> None:
-    """Show one database as `serve` does, but without its schedule."""
+    """Show one database as `serve` does, but take no scheduled backups. A missed one is still reported."""
     from matriarch.cli.serve.server import local_backend
     from matriarch.cli.serve.settings import read_settings
 
     settings = read_settings(ServeOptions(url=url))
 
     async def work() -> None:
-        async with local_backend(replace(settings, backups=replace(settings.backups, cron=None))) as backend:
+        async with local_backend(settings) as backend:
             await _present(backend, RunKey("/"), f"opens {backend.address}", port=port, open_browser=open_browser)
 
     terminal.run(work())

@@ -63,6 +63,7 @@ class Backups:
         self._settings = settings
         self._database = database
         self._stop = StopFlag()
+        self._notifying = asyncio.Lock()
         self._notifications: set[asyncio.Task[None]] = set()
         self.stores = [StoreReader(spec, settings, self._stop) for spec in settings.stores]
         self.preconditions = {
@@ -129,7 +130,8 @@ class Backups:
             assess=None if self._stop.is_set() else self.assess,
         )
         try:
-            await notifier.send(report)
+            async with self._notifying:  # A late failure after a success would leave a monitor in the failed state.
+                await notifier.send(report)
         except Unavailable as error:
             self.operations.record(f"Backup/{operation.name}", "NotificationFailed", str(error), warning=True)
 

@@ -76,7 +76,7 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
         return "LastBackupFailed", attempt.message
     if store.obstacle is not None:
         return getattr(store.obstacle, "reason", "Unavailable"), f"The next backup would fail. {store.obstacle}"
-    if (failure := store.recorded_failure) and (newest is None or datetime.fromisoformat(failure.finished) > newest):
+    if (failure := store.recorded_failure) and newest and datetime.fromisoformat(failure.finished) > newest:
         return "LastBackupFailed", f"The backup at {rfc3339(failure.finished)} failed. {failure.message}"
 
     if contents.backups and _is_locked(contents.backups[0], contents):

@@ -35,6 +35,7 @@ from matriarch.decide.backup.emptied_cluster import current_emptying
 from matriarch.decide.backup.health import OVERDUE_AFTER, STORE_INACCESSIBLE, HealthFacts, backup_health, newest
 from matriarch.decide.backup.outcome import backup_defect, can_attempt_restore, is_good_backup, is_unrestorable
 from matriarch.decide.conditions import Condition
+from matriarch.decide.health.cluster import member_backup_fault
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import condition_of, labels_of, rfc3339, status_of, status_time, without_none
 from matriarch.kube.client import Object
@@ -83,7 +84,10 @@ async def report(env: Env, context: BackupContext) -> None:
     with_data = replace(context, cluster=None, defaults=None) if context.has_members else context
     aims = objectives.evaluate_objectives(context, await parent_facts(context, env) if context.has_members else None)
     maintenance = await store_maintenance.maintain_stores(env, with_data)
-    healthy = _healthy_condition(context, await _store_problem(env, context, maintenance.stores))
+    member_clusters = await _read_members(env, context)
+    healthy = _healthy_condition(context, _store_problem(context, maintenance.stores, member_clusters))
+    if healthy.status != "False":
+        healthy = member_backup_fault(member_clusters) or healthy
     gone = await store_keys.missing_key_condition(env, context, keys, maintenance.stores)
     desired = [
         healthy,
@@ -132,14 +136,21 @@ async def report(env: Env, context: BackupContext) -> None:
         env.enqueue(OF_CLUSTER, context.namespace, context.name)
 
 
-async def _store_problem(env: Env, context: BackupContext, stores: Iterable[Mapping[str, Any]]) -> str | None:
+async def _read_members(env: Env, context: BackupContext) -> list[Object]:
+    names = [member["cluster"] for member in members(context.cluster_object or {})]
+    clusters = [await env.kube.get("DatabaseCluster", context.namespace, name) for name in names]
+    return [cluster for cluster in clusters if cluster is not None]
+
+
+def _store_problem(
+    context: BackupContext, stores: Iterable[Mapping[str, Any]], member_clusters: Iterable[Object]
+) -> str | None:
     """Return why a store with backups cannot be accessed. The members of a parent check its stores."""
     in_use = {status_of(backup).get("store", {}).get("name") for backup in filter(can_attempt_restore, context.own)}
     for entry in stores:
         if entry.get("accessError") and (entry["name"] in in_use or entry.get("backups")):
             return f"Store {entry['name']} cannot be accessed with its present settings: {entry['accessError']}"
-    for member in members(context.cluster_object or {}):
-        cluster = await env.kube.get("DatabaseCluster", context.namespace, member["cluster"])
+    for cluster in member_clusters:
         if (healthy := condition_of(cluster, "BackupHealthy")).get("reason") == STORE_INACCESSIBLE:
             return str(healthy["message"])
     return None
@@ -155,7 +166,8 @@ def _unrestored_emptying(context: BackupContext) -> Emptying | None:
 
 
 def _healthy_condition(context: BackupContext, store_problem: str | None = None) -> Condition:
-    failed = _newest(context, Phase.FAILED)
+    unrepaired = _failure_in_one_store(context)
+    failed = unrepaired or _newest(context, Phase.FAILED)
     complete = _newest(context, Phase.COMPLETE)
     suspect = _newest(context, Phase.COMPLETE, suspect=True)
     defect = backup_defect(suspect) if suspect and is_unrestorable(suspect) else None
@@ -167,6 +179,7 @@ def _healthy_condition(context: BackupContext, store_problem: str | None = None)
             now=context.now,
             last_success=status_time(complete, "finishedAt"),
             last_failure=status_time(failed, "finishedAt"),
+            is_failure_last_in_its_store=unrepaired is not None,
             last_failure_name=failed["metadata"]["name"] if failed else "",
             last_failure_message=(failure.get("error") or {}).get("message") or "see its conditions.",
             last_suspect=status_time(suspect, "finishedAt"),
@@ -185,6 +198,27 @@ def _healthy_condition(context: BackupContext, store_problem: str | None = None)
         )
     )
     return Condition("BackupHealthy", status, reason, message)
+
+
+def _failure_in_one_store(context: BackupContext) -> Object | None:
+    """Return a failed Backup that no good one has followed in its store. Another store does not make up for it."""
+    if len(context.stores) < 2:
+        return None
+
+    def store_name(backup: Object) -> str:
+        # A Backup that failed early has no store in its status.
+        return str(
+            status_of(backup).get("store", {}).get("name") or backup["spec"].get("store", context.stores[0].name)
+        )
+
+    for store in context.stores:
+        backups = tuple(backup for backup in context.backups if store_name(backup) == store.name)
+        in_store = replace(context, backups=backups)
+        failed = _newest(in_store, Phase.FAILED)
+        succeeded_at = status_of(_newest(in_store, Phase.COMPLETE)).get("finishedAt", "")
+        if failed is not None and failed["status"]["finishedAt"] > succeeded_at:
+            return failed
+    return None
 
 
 def _archives(context: BackupContext) -> bool | None:

@@ -22,6 +22,8 @@ class HealthFacts:
     now: datetime
     last_success: datetime | None
     last_failure: datetime | None
+    is_failure_last_in_its_store: bool = False
+    """Whether only other stores have a newer backup."""
     last_failure_name: str = ""
     last_failure_message: str = ""
     last_suspect: datetime | None = None
@@ -66,7 +68,10 @@ def backup_health(facts: HealthFacts) -> tuple[Literal["True", "False", "Unknown
         )
 
     # The newest attempt failed, or has a defect.
-    if facts.last_failure is not None and (facts.last_success is None or facts.last_failure > facts.last_success):
+    has_failed_last = facts.last_failure is not None and (
+        facts.last_success is None or facts.last_failure > facts.last_success
+    )
+    if has_failed_last or facts.is_failure_last_in_its_store:
         return "False", "LastBackupFailed", f"Backup {facts.last_failure_name} failed: {facts.last_failure_message}"
     if facts.last_suspect is not None and (facts.last_success is None or facts.last_suspect > facts.last_success):
         if facts.last_suspect_failure is not None:

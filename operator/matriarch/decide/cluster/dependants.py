@@ -87,7 +87,8 @@ def search_fault(index: Object) -> Condition | None:
     if ready["status"] == "False" and ready["reason"] in _SEARCH_OBSTACLES:
         return Condition("SearchIndexesCurrent", "False", ready["reason"], f"SearchIndex {name}: {ready['message']}")
     if (status_of(index).get("lagSeconds") or 0) > MAX_SEARCH_LAG:
-        reason = "Lagging" if ready["status"] == "True" else ready["reason"]
+        is_streaming = ready["status"] == "True"
+        reason = "Lagging" if is_streaming else ready["reason"]
         message = f"SearchIndex {name} is more than {MAX_SEARCH_LAG // 60} minutes behind. {ready['message']}"
         return Condition("SearchIndexesCurrent", "False", reason, message)
     return None

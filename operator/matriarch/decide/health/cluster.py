@@ -6,12 +6,12 @@ fleet, and for a caller who may read nothing else.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from matriarch.decide.backup import recovery_point
 from matriarch.decide.conditions import Condition
-from matriarch.decide.health.assessment import HealthFacts, Node, assess
+from matriarch.decide.health.assessment import HealthFacts, Node, assess, find_problems
 from matriarch.decide.objects import Manifest, condition_of, parse_time, status_of
 from matriarch.reports.health import Assessment
 
@@ -19,10 +19,11 @@ NEXT_RUN_GRACE = timedelta(minutes=15)
 """How far the next scheduled run may be in the past. The operator advances it whenever it starts a run."""
 
 _UNREADABLE_STORE = frozenset({
-    "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured",
+    "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured", "StoreInaccessible",
     "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",
 })  # fmt: skip
 _NOT_REPORTED = Condition("Ready", "False", "NotReported", "The operator has not reported a state yet.")
+_MEMBER_BACKUP_TYPES = ("ArchivingWal", "WalContinuous", "StoreIntact")
 _NOT_CONTINUOUS = ("NotEnabled", "ArchiveGivenUp")
 
 
@@ -81,10 +82,14 @@ def _missed_run(next_run: datetime | None, now: datetime) -> Iterator[Condition]
 def _recoverable_until(cluster: Manifest) -> datetime | None:
     """The status says what the stores hold. That counts only while they and the key can be read."""
     status = status_of(cluster)
-    for kind in ("BackupHealthy", "ArchivingWal", "Shipping"):
+    backup = status.get("backup") or {}
+    # With several stores, the one that BackupHealthy names may not hold the newest backup.
+    has_several_stores = len(backup.get("stores") or ()) > 1
+    for kind in ("ArchivingWal", "Shipping") if has_several_stores else ("BackupHealthy", "ArchivingWal", "Shipping"):
         if condition_of(cluster, kind).get("reason") in _UNREADABLE_STORE:
             return None
-    backup = status.get("backup") or {}
+    if any(store.get("accessError") for store in backup.get("stores") or () if store["name"] == backup.get("store")):
+        return None  # BackupHealthy may report a failed backup instead.
     if condition_of(cluster, "BackupKeysPresent").get("reason") == "KeyGone" and "keyId" not in backup:
         return None
     # Another reconciler derives `recoverableUntil` from the backups, so it learns of a change a little later.
@@ -100,3 +105,13 @@ def _is_continuous(cluster: Manifest) -> bool:
     status = status_of(cluster)
     backed_up_until = (status.get("backup") or {}).get("coveredUntil", "")
     return "topology" in status and status.get("recoverableUntil", "") > backed_up_until
+
+
+def member_backup_fault(members: Iterable[Manifest]) -> Condition | None:
+    """Return a parent's BackupHealthy condition if the archive or the store of one of its members has a fault."""
+    for member in members:
+        conditions = [condition for condition in conditions_of(member) if condition.type in _MEMBER_BACKUP_TYPES]
+        for problem in find_problems(conditions):
+            message = f"Member {member['metadata']['name']}: {problem.message}"
+            return Condition("BackupHealthy", "False", "MemberUnprotected", message)
+    return None

@@ -101,6 +101,7 @@ _SEVERITY_BY_REASON: Mapping[tuple[str, str], Severity] = {
 STORE_REASONS = frozenset({
     "NotConfigured", "NoStore", "UnknownStore", "MissingClaim", "StoreUnavailable", "StoreRefused", "BucketMissing",
     "BucketNotLocked", "StoreOverwrites", "PrefixOwnedByAnother", "ClockSkewed", "BackupsLost", "BackupNotFound",
+    "StoreInaccessible",
 })  # fmt: skip
 PERMISSION_REASONS = frozenset({
     "CredentialsMissing", "CredentialsRefused", "PermissionDenied", "MissingSecret", "MissingSecretKey",
@@ -124,6 +125,8 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "HostedDatabase": "Remove --continuous and BACKUP_CONTINUOUS.",
     "ArchivedElsewhere": "Run only one `matriarch serve --continuous` for this server and store.",
     "WalGap": "Wait for the base backup that `serve` takes.",
+    "StoreInaccessible": "Correct the store's settings or its Secret. It is then checked again.",
+    "MemberUnprotected": "Run `matriarch status` for that member.",
     "BackupsLost": RULES["StoreIntact"].next_step,
     "KeyGone": RULES["BackupKeysPresent"].next_step,
     "KeyReplaced": _ROTATE,

@@ -24,17 +24,22 @@ from tests.unit.support.backups_namespace import NOW, OFTEN, SYSTEM, Namespace, 
 
 
 @pytest.mark.parametrize(
-    ("manual_store", "healthy"), [("near", ("False", "Overdue")), ("offsite", ("True", "BackedUp"))]
+    ("manual_store", "has_failed", "healthy"),
+    [
+        ("near", False, ("False", "Overdue")),
+        ("near", True, ("False", "LastBackupFailed")),
+        ("offsite", True, ("True", "BackedUp")),
+    ],
 )
 async def test_manual_backup_replaces_scheduled_one_only_in_same_store(
-    manual_store: str, healthy: tuple[str, str]
+    manual_store: str, has_failed: bool, healthy: tuple[str, str]
 ) -> None:
     later = NOW + timedelta(hours=3)
-    failed = backup(0, where="offsite", phase="Failed")
+    failed = [backup(0, where="offsite", phase="Failed")] if has_failed else []
     manual = backup(0, of=None, where=manual_store, finishedAt=f"{later:%Y-%m-%dT%H:%M:%SZ}")
     manual["metadata"]["name"] = "by-ci"
     namespace = Namespace(
-        cluster("near", "offsite"), schedule(store="offsite"), backup(1, where="offsite"), failed, manual
+        cluster("near", "offsite"), schedule(store="offsite"), backup(1, where="offsite"), *failed, manual
     )
     snapshot = replace(await gather("prod", "orders", namespace.env()), now=later)
     found = backup_health._healthy_condition(snapshot)

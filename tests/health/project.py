@@ -1,0 +1,119 @@
+"""A project on one machine, with a record of when each of its rows was written."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+import time
+from datetime import UTC, datetime
+from pathlib import Path
+
+from typer.testing import CliRunner
+
+from dev.clients.kubectl import wait
+from dev.host import PROJECT
+from dev.machine.ports import free_port
+from matriarch.cli.main import app
+from tests.health.surfaces import Surfaces
+from tests.sqlite.support import execute, query
+from tests.unit.cli.project.support import KEY, json_output, run
+from tests.web.support import Server
+
+ROWS_PER_WRITE = 400
+
+
+class Project:
+    """The working directory, with a database of either engine."""
+
+    def __init__(self, engine, request):
+        self.fixture = request.getfixturevalue
+        self.file = Path("app.db").absolute()
+        self.server = None
+        self.url = f"file:{self.file}"
+        if engine == "postgresql":
+            self.server = self.fixture("new_server")()
+            self.server.sql("CREATE DATABASE shop")
+            self.url = self.server.url("shop")
+        self.written = []  # the time after each write
+        self.first_backup = None
+        Path(".env").write_text(f'DATABASE_URL="{self.url}"\nBACKUP_ENCRYPTION_KEY={KEY}\nBACKUP_SCHEDULE=off\n')
+        self.sql("CREATE TABLE note (id integer PRIMARY KEY, body text)")
+        self.write()
+
+    def sql(self, statement):
+        if self.server:
+            return self.server.sql(statement, database="shop")
+        return execute(self.file, statement)
+
+    def write(self):
+        first = len(self.written) * ROWS_PER_WRITE
+        rows = ", ".join(f"({number}, '{'x' * 100}')" for number in range(first, first + ROWS_PER_WRITE))
+        self.sql(f"INSERT INTO note VALUES {rows}")
+        self.written.append(datetime.now(UTC))
+        time.sleep(1)  # The stated time has whole seconds, and must be able to lie after this write.
+
+    def set(self, settings):
+        """Add lines to `.env`. The last value of a variable wins."""
+        Path(".env").write_text(f"{Path('.env').read_text()}{settings}\n")
+
+    def init(self):
+        run("init")
+        self.first_backup = self.backups()[0]
+
+    def backups(self):
+        return json_output("backups")["backups"]
+
+    def back_up_more_rows(self):
+        self.write()
+        return json_output("backup")
+
+    def data_of(self, backup):
+        (path,) = Path(".matriarch/backups").rglob(f"*{backup['id']}*.enc")
+        return path
+
+    def add_migration(self, name, sql):
+        self.set("MATRIARCH_MIGRATIONS=migrations\nMATRIARCH_TOOL=sql")
+        Path("migrations").mkdir(exist_ok=True)
+        Path("migrations", name).write_text(sql)
+
+    def restored_rows(self, *options):
+        """Restore beside the database, and count the rows without Matriarch's help."""
+        if self.server is None:
+            run("restore", "--to", "file:copy.db", *options)
+            return query(Path("copy.db"), "SELECT count(*) FROM note")[0]
+        other = self.fixture("new_server")()
+        run("restore", "--to", other.url("shop"), *options)
+        return other.sql("SELECT count(*) FROM note", database="shop")[0][0]
+
+    def rows_before(self, moment):
+        return ROWS_PER_WRITE * sum(written < moment for written in self.written)
+
+    @contextlib.contextmanager
+    def surfaces(self):
+        """Run `matriarch serve` in the project."""
+        server = Server(free_port("127.0.0.1"), Path("serve.log").absolute())
+        command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--port", str(server.port)]
+        environment = os.environ | {"PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(Path.cwd())}
+        with server.log.open("w") as log:
+            process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
+        try:
+            output = server.log.read_text
+            wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=120, show=output)
+            assert process.poll() is None, output()
+            server.call("GET", "/api/database/backup?action=health")  # The others do not wait for a slow first reading.
+            yield Surfaces(
+                run_any,
+                lambda route: server.call("GET", f"/api/database/{route}"),
+                f"http://127.0.0.1:{server.port}/#/",
+            )
+        finally:
+            process.terminate()
+            process.wait(60)
+        assert "Traceback" not in output()
+
+
+def run_any(*arguments):
+    result = CliRunner().invoke(app, arguments, catch_exceptions=False)
+    return result.exit_code, result.stdout

@@ -1,0 +1,120 @@
+"""From a cluster's status to its list of problems and its recovery point."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from matriarch.decide.cluster.dependants import drill_fault, merge_faults, migration_fault, search_fault
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.cluster import assess_cluster, member_backup_fault
+
+NOW = datetime(2027, 1, 3, 9, 0, tzinfo=UTC)
+BACKED_UP = "2027-01-03T02:00:00Z"
+ARCHIVED = "2027-01-03T08:59:30Z"
+
+
+def resource(*conditions, **status):
+    """Each condition is `Type Status Reason`."""
+    listed = [dict(zip(("type", "status", "reason"), text.split(), strict=True), message=text) for text in conditions]
+    return {"metadata": {"name": "orders"}, "spec": {}, "status": {"conditions": listed, **status}}
+
+
+def cluster(*conditions, **backup):
+    backup = {"coveredUntil": BACKED_UP, "keyId": "k", "store": "main", **backup}
+    backup = {key: value for key, value in backup.items() if value is not None}
+    return resource(*conditions, "Available True PrimaryServes", backup=backup, recoverableUntil=ARCHIVED)
+
+
+ARCHIVES = "ArchivingWal True Archiving"
+INACCESSIBLE = "BackupHealthy False StoreInaccessible"
+
+
+@pytest.mark.parametrize(
+    ("state", "until"),
+    [
+        (cluster(ARCHIVES), ARCHIVED),
+        (cluster("Shipping False NotEnabled"), BACKED_UP),
+        (cluster("ArchivingWal False ArchiveGivenUp"), BACKED_UP),
+        (cluster("ArchivingWal False ArchiveBehind"), ARCHIVED),
+        (cluster("ArchivingWal False StoreUnavailable"), None),
+        (cluster(coveredUntil=None), None),
+        (cluster(INACCESSIBLE), None),
+        (cluster("BackupHealthy False LastBackupFailed", stores=[{"name": "main", "accessError": "denied"}]), None),
+        (cluster(INACCESSIBLE, stores=[{"name": "main"}, {"name": "far", "accessError": "denied"}]), BACKED_UP),
+        (cluster("BackupKeysPresent False KeyGone", keyId=None), None),
+        (cluster("BackupKeysPresent False KeyGone"), BACKED_UP),  # only the key of earlier backups is gone
+    ],
+)
+def test_recoverable_means_with_todays_store_and_key(state, until):
+    assessment = assess_cluster(state, NOW)
+    assert assessment.recoverable_until == until
+    assert assessment.loss_seconds == {ARCHIVED: 30, BACKED_UP: 7 * 3600, None: None}[until]
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "Shipping False NotEnabled",
+        "BackupsEncrypted False Plaintext",
+        "BackupKeySaved False NotSaved",
+        "InstancesSpread False QuorumOnOneNode",
+        "Available False ReplicaCluster",
+        "Available False Hibernated",
+        "ObjectivesMet Unknown NotDrilled",
+        "OfANewerOperator False Unknown",
+    ],
+)
+def test_a_choice_is_no_problem(condition):
+    assert assess_cluster(cluster(condition), NOW).problems == ()
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_at_risk"),
+    [
+        ("Restorable False QueryFailed", True),
+        ("Restorable False DrillOverdue", False),
+        ("StoreIntact False BackupsLost", True),
+        ("Maintained False DamageFound", True),
+        ("Maintained False TaskFailed", False),
+        ("MigrationsApplied False MigrationFailed", False),
+        ("ObjectivesMet False RpoMissed", False),
+        ("LoginsSucceed False AuthenticationFailed", False),
+    ],
+)
+def test_only_a_fault_of_the_data_or_its_backups_puts_it_at_risk(condition, is_at_risk):
+    assessment = assess_cluster(cluster(condition), NOW)
+    (problem,) = assessment.problems
+    assert "{" not in problem.next_step
+    assert assessment.is_data_at_risk == is_at_risk
+
+
+@pytest.mark.parametrize(
+    ("find_fault", "state", "reason"),
+    [
+        (drill_fault, resource("Restorable False QueryFailed"), "QueryFailed"),
+        (drill_fault, resource("Restorable Unknown DrillOverdue"), "DrillOverdue"),
+        (drill_fault, resource("Restorable Unknown NotDrilled"), None),
+        (migration_fault, resource("Failed True MigrationFailed"), "MigrationFailed"),
+        (migration_fault, resource("Ready False Deploying"), None),
+        (search_fault, resource("Ready False ColumnMissing"), "ColumnMissing"),
+        (search_fault, resource("Ready True Streaming", "LossyMapping True FieldTypesDiffer"), "FieldTypesDiffer"),
+        (search_fault, resource("Ready True Streaming", lagSeconds=400), "Lagging"),
+        (search_fault, resource("Ready False TargetUnavailable", lagSeconds=20), None),
+        (search_fault, resource("Ready False TargetUnavailable", lagSeconds=400), "TargetUnavailable"),
+        (search_fault, resource("Ready False Copying", lagSeconds=4000), None),
+    ],
+)
+def test_faults_of_other_resources(find_fault, state, reason):
+    fault = find_fault(state)
+    assert (fault and fault.reason) == reason
+
+
+def test_a_failed_drill_is_not_hidden_by_an_overdue_one():
+    faults = [Condition("Restorable", "False", "DrillOverdue", "a"), Condition("Restorable", "False", "WrongKey", "b")]
+    assert [fault.reason for fault in merge_faults(faults)] == ["WrongKey"]
+
+
+def test_a_parent_reports_the_archive_of_a_member():
+    assert member_backup_fault([resource(ARCHIVES, "BackupHealthy False NoBackup")]) is None
+    fault = member_backup_fault([resource(ARCHIVES), resource("WalContinuous False WalGap")])
+    assert (fault.type, fault.reason) == ("BackupHealthy", "MemberUnprotected")
