@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
-from matriarch.cli.doctor.migrations import check_migrations
+from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.kubernetes.doctor import migration_facts, replication_facts
+from matriarch.decide.migration.advice import ROLLED_BACK
 from matriarch.decide.migration.facts import MigrationStep
 from tests.support.doctor import backup_checks, replication_checks
 
@@ -109,3 +110,10 @@ def test_migrations(migration, expected):
 def test_a_failed_deploy_returns_to_its_own_backup(state, backup):
     migration = resource("Failed True Failed", backup="before", steps=[{"name": MigrationStep.BACKUP, "state": state}])
     assert migration_facts(cluster(), migration).backup == backup
+
+
+@pytest.mark.parametrize(("error", "needs_repair"), [(f"Duplicate key. {ROLLED_BACK}", False), ("Cut off.", True)])
+def test_only_a_partly_applied_migration_needs_a_repair(error, needs_repair):
+    checks = check_migrations(MigrationFacts(history=MigrationHistory(failed=(("a", error),))))
+    (failure,) = (check for check in checks if check.result == "fail")
+    assert failure.next_step.startswith("Repair") == needs_repair

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from matriarch.cli.doctor.check import Check, Fault, listed, or_pass
-from matriarch.decide.migration.advice import physical_rollback
+from matriarch.decide.migration.advice import ROLLED_BACK, physical_rollback
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +84,8 @@ def _log_checks(facts: MigrationFacts) -> Iterator[Check]:
     method = "the annotation matriarch.dev/resolve" if facts.resource else "`matriarch migrate resolve`"
     for name, error in history.failed:
         step = f"Repair the database and mark the migration with {method}, or restore the backup."
+        if ROLLED_BACK in error or (facts.run is not None and ROLLED_BACK in facts.run.message):
+            step = f"Correct or remove the file. To run it unchanged, mark it as rolled back with {method}."
         yield Check("logs", "fail", f"{name} failed. {error}".strip(), step)
     if history.invalid_indexes:
         detail = f"An interrupted build left invalid indexes: {listed(history.invalid_indexes)}."
