@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 import uuid
 
 import pytest
@@ -9,17 +10,19 @@ import pytest
 from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from tests.e2e.inside import wait_archived, wait_condition
-from tests.e2e.wal_archive.test_store_keys import THIRD_KEY, TIMEOUT, apply_secret, rows
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
 BUCKET = "e2e-replaced-key"
+TIMEOUT = 300.0
 
 
 def test_full_backup_follows_and_the_new_key_recovers_to_a_time(kube_cluster, kubectl, namespace, operator):
     server = kube_cluster.s3()
     server.make_bucket(BUCKET)
-    apply_secret(kubectl, namespace, "s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key)
+    keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
+    kubectl.apply(secret, namespace=namespace)
     store = s3_store("main", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
     cluster = Cluster(kubectl, namespace, "ledger")
     cluster.apply(instances=2, backup={"stores": [store], "walArchive": {"store": "main"}})
@@ -31,7 +34,7 @@ def test_full_backup_follows_and_the_new_key_recovers_to_a_time(kube_cluster, ku
     old = one_shot(kubectl, first, namespace, timeout=TIMEOUT)["status"]
     assert old["timeline"] > 1
 
-    kubectl.patch("secret", "ledger-backup-key", namespace, {"stringData": {"key": THIRD_KEY}})
+    kubectl.patch("secret", "ledger-backup-key", namespace, {"stringData": {"key": secrets.token_hex(32)}})
     wait_condition(cluster, "BackupKeysPresent", "KeyReplaced", timeout=TIMEOUT)
 
     def later_backup():
@@ -52,7 +55,7 @@ def test_full_backup_follows_and_the_new_key_recovers_to_a_time(kube_cluster, ku
         "recoveryTarget": {"time": target},
     }
     one_shot(kubectl, resource("Restore", "back", spec), namespace, timeout=TIMEOUT)
-    assert rows(Cluster(kubectl, namespace, "copy")) == [1, 2]
+    assert Cluster(kubectl, namespace, "copy").database().rows("SELECT n FROM t ORDER BY n") == [(1,), (2,)]
 
     wait_condition(cluster, "BackupHealthy", "BackedUpByHand", timeout=TIMEOUT)
     assert has_condition(cluster.get(), "StoreIntact"), "the unreadable backup and its WAL are still there"

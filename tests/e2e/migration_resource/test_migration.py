@@ -5,34 +5,14 @@ import time
 import pytest
 
 from dev.clients.kubectl import condition, has_condition, wait
-from dev.clients.product import Cluster, resource, s3_store
+from dev.clients.product import resource
 from dev.containers import images
-from tests.e2e.migration_resource.shop import TIMEOUT, Shop, step_names
+from tests.e2e.migration_resource.shop import TIMEOUT, step_names
 from tests.e2e.operations import idle_deployment
 
 pytestmark = pytest.mark.beside
 
-BUCKET = "e2e-migrations"
 CREATE = "CREATE TABLE item (id integer PRIMARY KEY, name text, legacy text);"
-
-
-@pytest.fixture
-def make_shop(kube_cluster, kubectl, namespace):
-    def make(**spec):
-        server = kube_cluster.s3()
-        server.make_bucket(BUCKET)
-        keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
-        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
-        kubectl.apply(secret, namespace=namespace)
-        backup = {"stores": [s3_store("main", BUCKET, server.endpoint, "s3")]}
-        if spec.get("engine") == "sqlite":
-            manifest = resource("DatabaseCluster", "shop", {"storage": {"size": "1Gi"}, "backup": backup, **spec})
-            kubectl.apply(manifest, namespace=namespace)
-        else:
-            Cluster(kubectl, namespace, "shop").apply(backup={**backup, "walArchive": {"enabled": False}}, **spec)
-        return Shop(kubectl, namespace, Cluster(kubectl, namespace, "shop"))
-
-    return make
 
 
 @pytest.fixture(scope="module")

@@ -7,11 +7,8 @@ import pytest
 
 from dev.clients.kubectl import condition
 from tests.e2e.migration_resource.shop import step_names
-from tests.e2e.migration_resource.test_migration import CREATE, make_shop
 from tests.e2e.operations import idle_deployment
 from tests.plain_logs import with_python_objects
-
-__all__ = ["make_shop"]
 
 pytestmark = pytest.mark.beside
 
@@ -20,7 +17,7 @@ def test_application_runs_unless_its_backup_advances(make_shop, operator):
     shop = make_shop(instances=1)
     kubectl = shop.kubectl
     kubectl.apply(idle_deployment(1), namespace=shop.namespace)
-    files = {"001_init": CREATE}
+    files = {"001_init": "CREATE TABLE item (id integer PRIMARY KEY);"}
     shop.deploy("UpToDate", files, backup={"enabled": False})
     stopping = {"applicationSelector": {"matchLabels": {"app": "works"}}}
 

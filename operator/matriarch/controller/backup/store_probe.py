@@ -44,6 +44,7 @@ async def read_probe(
     job = await read_job(env, context.namespace, job_name, owner["metadata"]["uid"], context.now)
     state = condition_of(owner, "Ready")
     facts = ProbeFacts(
+        now=context.now,
         missing=await store.missing_prerequisite(env.kube, context.namespace, location, deleting=False),
         job=job.job,
         result=job.result,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
@@ -66,6 +66,12 @@ class JobStatus:
             suspect=bad_pages,
             least=_min_restore_bytes(backup) if backup is not None else 0,
         )
+
+    def with_early_success(self) -> JobStatus:
+        """Count the Job as complete once its container has reported success. Kubernetes needs two more seconds."""
+        if self.job is None or self.report is None or not self.report.ok:
+            return self
+        return replace(self, job=replace(self.job, state=JobState.SUCCEEDED))
 
     def outcome(self, what: str, now: datetime) -> Awaited:
         """Return the state of a Job that must leave a result, and that only its deadline limits."""

@@ -21,7 +21,7 @@ from matriarch.controller.migration.target import TargetDatabase, awaited_extens
 from matriarch.controller.operations import import_hold
 from matriarch.controller.restore.application import read_workloads
 from matriarch.decide.backup.outcome import backup_outcome
-from matriarch.decide.jobs import JobState, Phase, Result
+from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
 from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, MigrationStep, Run
 from matriarch.decide.migration.revision import current_revision
@@ -144,10 +144,8 @@ async def _with_job(
     facts: MigrationFacts, cluster: BackupContext, target: TargetDatabase, name: str, env: Env
 ) -> Gathered:
     job = await read_job(env, cluster.namespace, name, facts.uid, cluster.now)
-    is_deploy = facts.run is not None and facts.run.step is MigrationStep.DEPLOY
-    if is_deploy and job.job is not None and job.report is not None and job.report.ok:
-        # Its container has exited. The application need not wait until the kubelet has removed the Pod's sandbox.
-        job = replace(job, job=replace(job.job, state=JobState.SUCCEEDED))
+    if facts.run is not None and facts.run.step is MigrationStep.DEPLOY:
+        job = job.with_early_success()  # A stopped application may be waiting.
     if job.active:
         return Gathered(replace(facts, job=job.job), cluster, target, job)
     pods = await env.kube.list("Pod", cluster.namespace, {"batch.kubernetes.io/job-name": name})

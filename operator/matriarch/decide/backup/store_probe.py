@@ -7,12 +7,13 @@ passes, so the operation continues by itself when an outage ends or a Secret is 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from matriarch.common.reasons import Reason
-from matriarch.decide.jobs import JobFacts, JobState, Result, why_failed
+from matriarch.decide.jobs import JobFacts, Result
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
+from matriarch.decide.waits import WaitState, await_job
 
 VALID_FOR = timedelta(minutes=1)
 """The operation may have waited for its turn since the probe passed."""
@@ -23,6 +24,7 @@ MAX_PENDING = timedelta(minutes=5)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeFacts:
+    now: datetime
     missing: str = ""
     """A sentence that names a Secret or another prerequisite that the Job lacks."""
     job: JobFacts | None = None
@@ -55,13 +57,13 @@ def plan_probe(facts: ProbeFacts) -> ProbePlan | None:
         return ProbePlan(_waiting(facts.missing))
     if job is None:
         return ProbePlan(trying, create_job=True)
-    if job.state is JobState.ACTIVE:
+    awaited = await_job(job, result, "store probe", facts.now, start_within=None, needs_result=True)
+    if awaited.state is WaitState.RUNNING:
         problem = result.message if result is not None and not has_passed else job.waiting
         return ProbePlan(_waiting(problem) if problem else trying, delete_job=job.pending > MAX_PENDING)
     if has_passed:
         return None if facts.ended_for <= VALID_FOR else ProbePlan(trying, delete_job=True)
-    _, problem = why_failed(job, result, "store probe")
-    return ProbePlan(_waiting(problem), delete_job=facts.ended_for >= RETRY_AFTER)
+    return ProbePlan(_waiting(awaited.message), delete_job=facts.ended_for >= RETRY_AFTER)
 
 
 def _waiting(problem: str) -> Verdict:
