@@ -44,7 +44,7 @@ async def published_config(world):
         (None, "Reconciling", "MissingCluster"),
         ({}, "Reconciling", "ClusterNotReady"),
         ({"hibernate": True}, "Reconciling", "ClusterHibernated"),
-        ({"replica": REPLICA}, "Reconciling", "ClusterIsReplica"),
+        ({"replica": REPLICA}, "Ready", "ClusterIsReplica"),
         (SQLITE, "Stalled", "UnsupportedCluster"),
         ({"replication": {"mode": "master-master"}}, "Stalled", "UnsupportedCluster"),
     ],

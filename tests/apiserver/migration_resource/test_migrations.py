@@ -14,6 +14,7 @@ from matriarch.postgres.temporary_login import TOOL_LOGIN
 from tests.apiserver.backup_world import status_and_reason, task_of
 from tests.apiserver.migration_resource.application import RESTORING, application_replicas
 from tests.apiserver.migration_resource.driver import IMAGE, migration_result, reconcile_until, start_migration
+from tests.specs.api_manifests import REPLICA
 
 
 async def test_a_run_survives_a_controller_crash_after_every_write(world):
@@ -27,6 +28,15 @@ async def test_a_run_survives_a_controller_crash_after_every_write(world):
     assert jobs["rehearse"].rehearse.options.source_digest == jobs["deploy"].migrate.options.source_digest == "d1"
     assert {step["state"] for step in found["status"]["steps"]} == {"done"}
     assert await application_replicas(world) == 2
+
+
+async def test_a_migration_is_ready_on_a_replica_cluster_and_runs_after_its_promotion(world):
+    await start_migration(world, backup={"enabled": False})
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"replica": REPLICA}})
+    assert status_and_reason(await world.reconcile("Migration", "shop"), "Ready") == ("True", "ReplicaCluster")
+    assert await world.jobs() == []
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"replica": {"enabled": False}}})
+    await reconcile_until(world, "UpToDate", migration_result(0))
 
 
 async def test_the_application_stays_stopped_until_the_migration_is_deleted(world):

@@ -18,6 +18,7 @@ from matriarch.resources import secrets
 from matriarch.sql.sessions import SETTINGS
 from tests.apiserver.backup_world import ControllerCrash, event_reasons, status_and_reason
 from tests.postgres.conftest import box, pg_rootfs, pg_template
+from tests.specs.api_manifests import REPLICA
 
 __all__ = ["box", "pg_rootfs", "pg_template"]
 
@@ -340,3 +341,11 @@ async def test_a_password_never_comes_from_a_protected_secret(roles):
     allowed = {"my-superuser": READY, "beside": READY}
     assert await roles.reconcile() == dict.fromkeys(refused, ("False", "SecretRefused")) | allowed
     assert [name for name in refused if await roles.get(f"{name}-credentials", "Secret")] == []
+
+
+async def test_a_role_is_ready_on_a_replica_cluster_and_applied_after_its_promotion(roles):
+    await roles.patch("orders", {"spec": {"replica": REPLICA}}, kind="DatabaseCluster")
+    await roles.create("reader")
+    assert await roles.reconcile() == {"reader": ("True", "ReplicaCluster")}
+    await roles.patch("orders", {"spec": {"replica": {"enabled": False}}}, kind="DatabaseCluster")
+    assert await roles.reconcile() == {"reader": READY}

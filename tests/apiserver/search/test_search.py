@@ -18,6 +18,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.sql.sessions import SETTINGS
 from tests.apiserver.backup_world import event_reasons, status_and_reason
 from tests.postgres.conftest import box, pg_rootfs, pg_template
+from tests.specs.api_manifests import REPLICA
 
 __all__ = ["box", "pg_rootfs", "pg_template"]
 
@@ -198,6 +199,13 @@ async def test_deletion_ends_without_the_cluster_and_the_target(search):
     search.world.env.clock_offset.seconds += 130
     assert await search.reconcile() is None
     assert "IndexNotDeleted" in str(event_reasons(await search.world.kube.list("Event", search.world.namespace)))
+
+
+async def test_an_index_is_ready_on_a_replica_cluster(search):
+    await search.patch({"spec": {"replica": REPLICA}}, "DatabaseCluster", "orders")
+    await search.create()
+    await search.reconcile()
+    assert status_and_reason(await search.get(), "Ready") == ("True", "ClusterIsReplica")
 
 
 async def test_other_kinds_of_clusters_are_refused(search):

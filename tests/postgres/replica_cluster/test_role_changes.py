@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Any
@@ -174,6 +175,30 @@ async def test_old_primary_keeps_acknowledged_writes_after_forced_promotion(site
         lambda: expected in home.instance.report.site.get("problem", ""), "divergence is reported", within=40
     )
     assert await home.count() == 2
+
+
+async def test_old_primary_without_later_writes_reports_that_and_rejoins_as_a_clone(sites: tuple[Site, Site]) -> None:
+    home, away = sites
+    await home.member.sql("INSERT INTO t VALUES (1)")
+    await away.wait_row_count(1)
+    await home.crash()
+    away.configure_replica(enabled=False, forced=True)
+    await away.wait_primary()
+    await away.member.sql("INSERT INTO t VALUES (2)")
+    await home.start()
+    await home.wait_primary()
+    await home.member.sql("ANALYZE t")
+    home.configure_replica(enabled=True)
+    await home.wait_demoted()
+    expected = "has all its rows"
+    await eventually(lambda: expected in home.instance.report.site.get("problem", ""), "the WAL is read", within=40)
+
+    await home.crash()
+    shutil.rmtree(home.member.paths.pgdata)
+    shutil.rmtree(home.member.paths.volume / "member")
+    await home.start()
+    await home.wait_following()
+    await home.wait_row_count(2)
 
 
 async def test_demotion_is_refused_if_source_is_another_database(sites: tuple[Site, Site], box: Box) -> None:

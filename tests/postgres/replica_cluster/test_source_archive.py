@@ -5,11 +5,15 @@ Only the API server is faked. The agents' loops, PostgreSQL, the archivers and t
 
 from __future__ import annotations
 
+import asyncio
+import json
 import shutil
 from dataclasses import replace
 
 import pytest
 
+from matriarch.agent.volume.archiving import send_command
+from matriarch.backup.postgresql.wal_archive import archiver
 from tests.postgres.backup.bed import KEY
 from tests.postgres.backup.conftest import s3server, short_folder, tools
 from tests.postgres.pgbox import Box, Member, eventually
@@ -79,12 +83,25 @@ async def test_promotion_by_token_works_through_the_archive(far: RemoteSite) -> 
     await far.insert_row(2, finished=False)
     home.configure_replica(enabled=True)
     token = await home.wait_demoted()
+    await far.wait_row_count(2)
+    await asyncio.sleep(3 * archiver.POLL_INTERVAL)  # The archiver sees that segment before the promotion.
     away.configure_replica(enabled=False, token=token)
     await away.wait_primary()
     await away.member.sql("INSERT INTO t VALUES (3)")
     assert await away.count() == 3
     await home.wait_following()  # by streaming, without a rewind
     await home.wait_row_count(3)
+
+    # The unfinished segment is not taken for a damaged one, and does not hold up the archive.
+    last = await away.member.value("SELECT pg_walfile_name(pg_switch_wal() - 1)")
+    await eventually(lambda: last in far.replica_wal_files(), "the new timeline is archived", within=90)
+    socket = str(away.member.paths.run / "archive.sock")
+
+    async def has_no_backlog() -> bool:
+        return json.loads(await send_command(socket, "status leads"))["pending"] == 0
+
+    await eventually(has_no_backlog, "every file is dealt with", within=60)
+    assert not (away.member.paths.pgdata.parent / "damaged-wal").exists()
 
 
 async def test_archive_bridges_a_streaming_outage(far: RemoteSite) -> None:

@@ -44,10 +44,11 @@ async def run(
     timeout: float | None = None,
     stall: float | None = None,
     on_line: Callable[[str], None] | None = None,
+    on_output: Callable[[str], None] | None = None,
     stdin: str = "",
     scans_wal: bool = False,
 ) -> ToolResult:
-    """Run `argv` in its own process session, and pass each line of stderr to `on_line`.
+    """Run `argv` in its own session. Pass each line of stderr to `on_line`, and of stdout to `on_output`.
 
     Raise Unavailable after `timeout` seconds in total, or after `stall` seconds without a line on stderr
     (`FINAL_STALL_TIMEOUT` once the tool has reported completion). On a timeout or cancellation, the program and its
@@ -71,7 +72,7 @@ async def run(
     err = bytearray()
     try:
         async with asyncio.timeout(timeout), asyncio.TaskGroup() as group:
-            group.create_task(_collect(process.stdout, out, None, None))
+            group.create_task(_collect(process.stdout, out, None, on_output))
             group.create_task(_collect(process.stderr, err, stall, on_line, process.pid if scans_wal else None))
             status = await process.wait()
     except TimeoutError:

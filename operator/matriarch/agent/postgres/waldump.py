@@ -16,11 +16,13 @@ from matriarch.agent.postgres import files, processes, tools, wal_files
 from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.replication.following import Following
-from matriarch.common.errors import Unavailable
-from matriarch.postgres.lsn import format_lsn, parse_lsn, segment_name, segment_start
-from matriarch.postgres.timeline import WalPosition
+from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.decide.replica_cluster.unshared_writes import RecordTally, UnsharedWrites, fork_lsn
+from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name, segment_start
+from matriarch.postgres.timeline import Switch, WalPosition, history_file, parse_history
 
 _STATISTICS = re.compile(r"^WAL statistics between \S+ and ([0-9A-F]+/[0-9A-F]+):", re.MULTILINE)
+_SCAN_TIMEOUT = 120.0  # seconds
 _MAX_SEARCHED_SEGMENTS = 128
 """Maximum number of segments to search before the awaited one. A record is at most 1 GiB, or 64 segments, and may begin
 in an earlier segment.
@@ -28,7 +30,7 @@ in an earlier segment.
 
 
 class WalDump:
-    """Find the end of WAL when the standby does not accept connections."""
+    """Read the local WAL: where it ends, and what a former primary site has in it that its source lacks."""
 
     def __init__(self, handle: ServerHandle, datadir: DataDirectory, following: Following) -> None:
         self._handle = handle
@@ -88,6 +90,34 @@ class WalDump:
         # pg_waldump always fails at the end of the WAL, but prints the range that it read first.
         match = _STATISTICS.search((await tools.run(argv, timeout=timeout)).out)
         return None if match is None else parse_lsn(match[1])
+
+    async def unshared_writes(self, end: WalPosition, source_line: Sequence[Switch]) -> UnsharedWrites:
+        """Return what the local WAL up to `end` has committed since it left the history `source_line`."""
+        tally = RecordTally()
+        folder = self._handle.paths.run / "unshared-wal"
+        try:
+            start, segments = await files.in_thread(DISK_TIMEOUT, _since_fork, self._handle.pg_wal, end, source_line)
+            await files.in_thread(DISK_TIMEOUT, _link, folder, segments)
+            bounds = f"--start={format_lsn(start)}", f"--end={format_lsn(end.lsn)}"
+            argv = [self._handle.tool("pg_waldump"), f"--path={folder}", "--timeline=1", *bounds]
+            is_complete = (await tools.run(argv, timeout=_SCAN_TIMEOUT, on_output=tally.add)).status == 0
+        except (OSError, ValueError, MatriarchError):
+            is_complete = False
+        return tally.found if is_complete else max(tally.found, UnsharedWrites.UNKNOWN)
+
+
+def _since_fork(pg_wal: Path, end: WalPosition, source_line: Sequence[Switch]) -> tuple[int, dict[str, Path]]:
+    """Return the fork, and the segments from there to `end` under timeline 1 names. Raises OSError and ValueError."""
+    own_line = (
+        () if end.timeline == 1 else parse_history(end.timeline, (pg_wal / history_file(end.timeline)).read_text())
+    )
+    start = fork_lsn(end, own_line, source_line)
+    segments = {}
+    for lsn in range(start - start % SEGMENT_SIZE, end.lsn + 1, SEGMENT_SIZE):
+        # The first segment of a timeline also has its parent's records.
+        timeline = max([1, *(switch.timeline for switch in own_line if switch.lsn < lsn + SEGMENT_SIZE)])
+        segments[segment_name(1, lsn)] = pg_wal / segment_name(timeline, lsn)
+    return start, segments
 
 
 def _link(folder: Path, wanted: dict[str, Path]) -> None:

@@ -34,9 +34,10 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import should_receive_wal
 from matriarch.decide.replica_cluster import following, source
+from matriarch.decide.replica_cluster.unshared_writes import UnsharedWrites
 from matriarch.postgres.conninfo import Upstream
 from matriarch.postgres.standby_names import UNSATISFIABLE
-from matriarch.postgres.timeline import Switch
+from matriarch.postgres.timeline import Switch, WalPosition
 
 log = logging.getLogger(__name__)
 
@@ -51,6 +52,8 @@ STUCK_AFTER = 60 * SECOND
 """A new timeline in the archive that PostgreSQL has not entered after this long is one it rejects (see `attach`)."""
 RESTART_INTERVAL = 60 * SECOND
 """The minimum time between restarts. Each disconnects readers, so a series of changes on the source must share one."""
+
+_Fork = tuple[WalPosition, tuple[Switch, ...]]  # the end of this cluster's WAL, and the source's history
 
 
 class SourceFollower:
@@ -71,6 +74,7 @@ class SourceFollower:
         self._streamed_at = boottime()
         self._freshly_copied = False  # just cloned or rewound from the source, whose WAL is needed for consistency
         self._rewinds = Rewinds()
+        self._divergence: tuple[_Fork, asyncio.Task[UnsharedWrites]] | None = None
         self._receives_wal = True
         self._no_restart_before = 0
         self._cascade = Cascade(instance)
@@ -250,7 +254,9 @@ class SourceFollower:
             return 0.5
         assert instance.config is not None
         decision = source.verdict(await instance.position(), lease, source_status, instance.postgres.system_identifier)
-        if decision.kind == "wait":
+        if decision.diverged_end is not None:
+            self._error = self._describe_divergence(decision.diverged_end, source_status.line)
+        elif decision.kind == "wait":
             self._error = decision.why
         else:
             self._error = self.archive.problem if self.archive.settings else ""
@@ -294,6 +300,18 @@ class SourceFollower:
                 return 0.0
             case "wait":
                 return 2.0
+
+    def _describe_divergence(self, end: WalPosition, line: tuple[Switch, ...]) -> str:
+        """The WAL is read once, in the background. The result only informs the user, who decides what to discard."""
+        if self._divergence is None or self._divergence[0] != (end, line):
+            if self._divergence is not None:
+                self._divergence[1].cancel()
+            self._divergence = (
+                (end, line),
+                asyncio.create_task(self._instance.server.waldump.unshared_writes(end, line)),
+            )
+        _, scan = self._divergence
+        return source.describe_divergence(end, scan.result() if scan.done() else UnsharedWrites.UNKNOWN)
 
     async def _attach(self, line: Sequence[Switch]) -> None:
         instance = self._instance

@@ -44,6 +44,14 @@ def applied_before_hibernation(database: Database, cluster: DatabaseCluster) -> 
     return None
 
 
+def standing_by(cluster: DatabaseCluster) -> Verdict | None:
+    """Both sites have the same manifests, and GitOps tools would wait at the second one until a promotion."""
+    if cluster.is_replica:
+        message = f"{cluster.name} has the databases of its source. This spec is applied once it is promoted."
+        return Verdict.ready("ClusterIsReplica", message)
+    return None
+
+
 async def not_writable(cluster: DatabaseCluster, env: Env) -> Verdict | None:
     name = cluster.metadata.name
     if cluster.spec.hibernate:

@@ -9,7 +9,13 @@ from matriarch.api.database import Database
 from matriarch.api.model import refusals
 from matriarch.controller import sql
 from matriarch.controller.database.apply import Connect, apply_database, drop_database
-from matriarch.controller.database.availability import applied_before_hibernation, is_applied, not_writable, unsupported
+from matriarch.controller.database.availability import (
+    applied_before_hibernation,
+    is_applied,
+    not_writable,
+    standing_by,
+    unsupported,
+)
 from matriarch.controller.database.libraries import extension_uses, record_extensions
 from matriarch.controller.database.pooler import awaited_poolers, record_row_security
 from matriarch.controller.database.spec import desired_database, list_databases, managers
@@ -85,6 +91,7 @@ async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
     if (
         obstacle := unsupported(cluster)
         or applied_before_hibernation(database, cluster)
+        or standing_by(cluster)
         or await not_writable(cluster, env)
     ):
         return _blocked(obstacle)

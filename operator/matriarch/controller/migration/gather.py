@@ -218,6 +218,8 @@ def _obstacle(
         return Verdict.stalled("NoStore", message)
     if holder is not None:
         return waiting_for(holder, "ClusterNotReady")
+    if cluster.cluster.is_replica:  # GitOps tools would otherwise wait until a promotion.
+        return Verdict.ready("ReplicaCluster", f"{name} has the schema of its source. This runs once it is promoted.")
     if not any(c.type == "Available" and c.status == "True" for c in cluster.cluster.status.conditions):
         return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
     return None

@@ -70,7 +70,7 @@ def cluster_obstacle(name: str, resource: Object | None) -> Verdict | None:
         return Verdict.working("ClusterHibernated", f"The role is applied when {name} runs again.")
     if (spec.get("replica") or {}).get("enabled"):
         message = f"{name} has the roles of its source. This role is applied once {name} is promoted."
-        return Verdict.working("ReplicaCluster", message)
+        return Verdict.ready("ReplicaCluster", message)  # GitOps tools would otherwise wait until a promotion.
     if not any(c["type"] == "Available" and c["status"] == "True" for c in conditions):
         return Verdict.working("ClusterUnavailable", f"Waiting for {name} to accept writes.")
     return None

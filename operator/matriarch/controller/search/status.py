@@ -105,6 +105,8 @@ def _verdict(index: SearchIndex, observed: Observed) -> Verdict:
     worker = observed.report
     if observed.obstacle and observed.obstacle.reason == "ClusterHibernated" and _was_ready(index):
         return Verdict.ready("ClusterHibernated", f"Streaming resumes when {index.spec.cluster} wakes up.")
+    if observed.obstacle and observed.obstacle.reason == "ClusterIsReplica":
+        return Verdict.ready("ClusterIsReplica", observed.obstacle.message)  # GitOps tools would wait for a promotion.
     if observed.obstacle:
         return observed.obstacle
     if index.spec.suspend:

@@ -10,6 +10,7 @@ from typing import Literal
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.replica_cluster import token as tokens
 from matriarch.decide.replica_cluster.site import Site
+from matriarch.decide.replica_cluster.unshared_writes import UnsharedWrites
 from matriarch.postgres.timeline import Switch, WalPosition, follows
 
 
@@ -26,6 +27,8 @@ class SourceStatus:
 class SourceDecision:
     kind: Literal["attach", "rewind", "wait"]
     why: str = ""
+    diverged_end: WalPosition | None = None
+    """Where this cluster stopped as a primary, if it waits because the source lacks the WAL up to there."""
 
 
 def reclone_instructions(instances: Iterable[str]) -> str:
@@ -64,10 +67,21 @@ def check_lost_writes(position: WalPosition, site: Site | None, timeline: int, l
 
 
 def _left_out(end: WalPosition) -> str:
+    return describe_divergence(end, UnsharedWrites.UNKNOWN)
+
+
+def describe_divergence(end: WalPosition, writes: UnsharedWrites) -> str:
+    save = "Save any data that you need from this cluster, and then re-clone it"
+    findings = {
+        UnsharedWrites.NONE: "The source has all its writes, so nothing is lost. Re-clone it",
+        UnsharedWrites.CATALOGS: "The source has all its rows, and lacks only changes to catalogs, such as "
+        "statistics, passwords or the schema. Re-clone it",
+        UnsharedWrites.UNKNOWN: f"The source may lack its last writes. {save}",
+        UnsharedWrites.TABLES: f"The source lacks its last writes. {save}",
+    }
     return (
-        f"this cluster was primary up to {end}, and the source lacks its last writes because of a forced "
-        "promotion. Save any data that you need from this cluster, then delete it with its data and recreate "
-        "it as a replica cluster"
+        f"this cluster was primary up to {end}, and cannot follow the source after its forced promotion. "
+        f"{findings[writes]}: delete the volumes and the Pods of all its instances together"
     )
 
 
@@ -85,7 +99,8 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
             f"{system_identifier}: correct replica.source, or create a new cluster for that source",
         )
     if lost := check_lost_writes(position, lease.site, source.timeline, source.line):
-        return SourceDecision("wait", lost)
+        assert lease.site is not None
+        return SourceDecision("wait", lost, tokens.decode(lease.site.demoted).position)
     if follows(position, source.timeline, source.line):
         return SourceDecision("attach")
     if source.timeline < position.timeline:
@@ -101,7 +116,7 @@ def verdict(position: WalPosition, lease: LeaseState, source: SourceStatus, syst
         end = tokens.decode(demoted).position
         is_in_history = follows(end, lease.timeline, lease.lineage)
         if is_in_history and not follows(end, source.timeline, source.line):
-            return SourceDecision("wait", _left_out(end))
+            return SourceDecision("wait", _left_out(end), end)
     return SourceDecision(
         "rewind", f"the source is on timeline {source.timeline}, which forked before the end of the local WAL"
     )

@@ -39,7 +39,7 @@ from matriarch.backup.postgresql.wal_archive.names import WalName, following, pa
 from matriarch.backup.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
 from matriarch.backup.postgresql.wal_archive.point_records import name_of
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason, ArchiverReport
-from matriarch.backup.postgresql.wal_archive.segment import idle_until, zero_after_record
+from matriarch.backup.postgresql.wal_archive.segment import ends_with_shutdown, idle_until, zero_after_record
 from matriarch.backup.postgresql.wal_archive.wal_directory import FileId, WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -199,7 +199,9 @@ class Archiver:
         quarantine = self._folder.quarantine
         overdue = []
         for name, kept_at in quarantine.files().items():
-            if repository.has(name):
+            # If a timeline ended inside the segment, the next timeline's has all that a recovery reads from it.
+            successor = self._folder.superseding_segment(name) if name.kind == "segment" else None
+            if repository.has(name) or (successor is not None and repository.has(successor[0])):
                 quarantine.remove(name)
                 log.info("a good copy of %s was archived, so the damaged one was deleted", name)
             elif time.time() - kept_at > GAP_GRACE:
@@ -448,12 +450,21 @@ class Archiver:
         elif error.reason == ArchiveReason.SPLIT_BRAIN:
             if not _keep_valid_copy(repository, name, data):
                 raise error
+        elif self._is_last_of_demoted_source(name, data):
+            # It is not damaged. The next timeline's first segment will supersede it.
+            raise Unavailable(f"{name} ends where the source was demoted", reason=ArchiveReason.NOT_YET)
         elif repository.has(name):
             log.warning("%s The archive has a good copy. Check this instance's volume.", error)
         else:
             quarantine = self._folder.quarantine
             quarantine.keep(name, data)
             log.error("%s It is kept in %s, and archiving continues.", error, quarantine.path)
+
+    def _is_last_of_demoted_source(self, name: WalName, data: bytes | bytearray) -> bool:
+        """The follower delivers that partial segment under a whole one's name, and PostgreSQL marks it as ready."""
+        flushed = self.flushed
+        has_later_wal = flushed is not None and flushed.lsn > name.end  # A segment that was passed was once whole.
+        return name.kind == "segment" and not has_later_wal and ends_with_shutdown(bytes(data))
 
     def _upload_or_confirm(
         self, repository: WalRepository, name: WalName, data: bytes | bytearray, waited: float

@@ -31,6 +31,7 @@ _PAGE = struct.Struct("=4xIQ")  # timeline, address
 _RECORD = struct.Struct("=I12xBB6x")  # length, info, resource manager
 _PREVIOUS = struct.Struct("=8xQ")  # the LSN of the previous record
 _SWITCH = (_MIN_RECORD_BYTES, 0x40, 0)  # XLOG_SWITCH
+_SHUTDOWN = (0x00, 0)  # XLOG_CHECKPOINT_SHUTDOWN
 _COMMITS = ((0x00, 1), (0x30, 1))  # XLOG_XACT_COMMIT and XLOG_XACT_COMMIT_PREPARED
 _FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
 _MESSAGE = (0x00, 21)  # XLOG_LOGICAL_MESSAGE
@@ -90,6 +91,15 @@ def finished_length(name: WalName, data: bytes | bytearray) -> int | None:
     records = bytes(data[max(0, last - _MIN_RECORD_BYTES) : last]) + data[last + _SHORT_HEADER : length]
     start = -(-len(records.rstrip(b"\0")) // 8) * 8 - _MIN_RECORD_BYTES
     return length if start >= 0 and _RECORD.unpack_from(records, start) == _SWITCH else None
+
+
+def ends_with_shutdown(data: bytes) -> bool:
+    """Return whether the last record of a segment is a shutdown checkpoint."""
+    last = None
+    if len(data) == SEGMENT_SIZE:
+        for info, manager, _ in _records(data):
+            last = (info & 0xF0, manager)
+    return last == _SHUTDOWN
 
 
 def last_commit(data: bytes) -> datetime | None:

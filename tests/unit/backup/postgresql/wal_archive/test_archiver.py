@@ -207,6 +207,18 @@ async def test_damaged_file_is_kept_and_reported_until_another_instance_archives
         assert not quarantined.exists()
 
 
+async def test_a_kept_segment_is_released_once_the_next_timeline_supersedes_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(module, "GAP_GRACE", 0.0)
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+    async with running(data, store) as archiver:
+        assert await push(archiver, data, data.write("000000010000000000000003", b"unfinished")) == "ok"
+        (data.wal / "00000002.history").write_bytes(b"1\t0/3800000\tpromoted\n")
+        assert len(archiver._review_quarantine(wal_repository(store))) == 1
+        wal_repository(store).put(parse_wal_name("000000020000000000000003"), wal_segment(2, 3))
+        assert archiver._review_quarantine(wal_repository(store)) == ()
+
+
 async def test_damaged_first_segment_of_a_timeline_does_not_block_its_predecessor(tmp_path):
     data = DataFolder(tmp_path / "d")
     store = MemoryStore()
