@@ -1,5 +1,4 @@
 # A graph with Apache AGE. The operator makes each session of this database load the library.
-# Prefer physical backups: a graph records the OID of its schema, which a logical restore changes.
 #   SELECT * FROM cypher('social', $$ CREATE (:Person {name: 'Ada'})-[:FOLLOWS]->(:Person {name: 'Bo'}) $$) AS (v agtype);
 apiVersion: matriarch.dev/v1alpha1
 kind: Database

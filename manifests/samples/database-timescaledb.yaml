@@ -1,6 +1,5 @@
 # Time series in a TimescaleDB hypertable. The operator preloads the library, which restarts the cluster once.
-# The image has the Apache edition: no compression, continuous aggregates or retention policies.
-# Use physical backups for this cluster, because a logical backup of a hypertable may not restore.
+# The image has the Apache edition: no compression, continuous aggregates, time_bucket_gapfill or retention policies.
 apiVersion: matriarch.dev/v1alpha1
 kind: Database
 metadata:

@@ -241,7 +241,9 @@ class StatementFinding(Model):
 
     migration: str
     kind: str
-    """`Destructive`, `Locking`, `MayFail`, or `NotAtomic` if a failure can leave the migration partly applied."""
+    """`Destructive`, `Locking`, `MayFail`, `NotAtomic` if a failure can leave the migration partly applied, or
+    `SearchIndex` if it stops one or makes it inexact.
+    """
     message: str
 
 

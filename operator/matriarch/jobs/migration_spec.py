@@ -8,6 +8,18 @@ from typing import Any, Literal
 from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.jobs.topology_spec import Topology
 
+SEARCH_INDEXES_VARIABLE = "MATRIARCH_SEARCH_INDEXES"
+"""A JSON list of `IndexedTable`. It is not in the payload, because an older image would refuse the unknown field."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class IndexedTable:
+    name: str  # of the SearchIndex
+    schema: str
+    table: str
+    columns: tuple[str, ...] = ()  # empty for all
+    bypass_row_security: bool = False
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MigrationOptions:
@@ -64,7 +76,7 @@ class HistoryResult:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FindingResult:
     migration: str
-    kind: Literal["Destructive", "Locking", "NotAtomic", "MayFail"]
+    kind: Literal["Destructive", "Locking", "NotAtomic", "MayFail", "SearchIndex"]
     message: str
 
 
@@ -114,4 +126,4 @@ def shortened(result: MigrationResult) -> MigrationResult:
 def _importance(entry: object) -> tuple[bool, int]:
     if isinstance(entry, TimingResult):
         return bool(entry.lost), entry.milliseconds
-    return isinstance(entry, FindingResult) and entry.kind == "Destructive", 0
+    return isinstance(entry, FindingResult) and entry.kind in ("Destructive", "SearchIndex"), 0

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import json
 import logging
+import os
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
@@ -16,13 +18,16 @@ from typing import get_args
 from urllib.parse import urlencode
 
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.jsonclass import decode
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SOURCE_FOLDER
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.jobs.migration_spec import (
+    SEARCH_INDEXES_VARIABLE,
     FindingResult,
     HistoryResult,
+    IndexedTable,
     MigrateTask,
     MigrationOptions,
     MigrationResult,
@@ -36,12 +41,13 @@ from matriarch.migrations.allowances import allow_advice
 from matriarch.migrations.database import Database, Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed, DeployProgress, deploy
 from matriarch.migrations.drivers.base import JudgesResult
-from matriarch.migrations.plan import Plan, check_plan, read_plan
+from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import RehearsedMigration, check_rehearsal, rehearse
 from matriarch.migrations.resolve import Resolution, adopt, migration_name, record_corrections, resolve
 from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.migrations.runner import AppliedMigration
+from matriarch.migrations.search_indexes import search_index_findings
 from matriarch.migrations.source import MigrationSource, Tool, read_migrations
 
 log = logging.getLogger(__name__)
@@ -71,7 +77,9 @@ async def _check(database: Database, source: MigrationSource, task: MigrateTask)
         plan = await read_plan(database, source)
         await record_corrections(database, source)  # After a revert, nothing is pending and no deploy follows.
         unfinished = isinstance(database, JudgesResult) and await database.is_deploy_unfinished()
-    report = replace(_report(plan, source), unfinished=unfinished)
+        search_findings = await _search_findings(database, source, plan)
+    report = _report(plan, source)
+    report = replace(report, unfinished=unfinished, findings=(*search_findings, *report.findings))
     try:
         check_plan(plan, task.options.allow_destructive, allow_missing=task.options.allow_missing)
     except Refused as error:
@@ -79,6 +87,16 @@ async def _check(database: Database, source: MigrationSource, task: MigrateTask)
     return _result(
         "migrate", report, f"{counted(_applied_count(plan), 'migration')} applied, {len(plan.pending)} pending."
     )
+
+
+async def _search_findings(database: Database, source: MigrationSource, plan: Plan) -> list[FindingResult]:
+    indexes = [decode(IndexedTable, entry) for entry in json.loads(os.environ.get(SEARCH_INDEXES_VARIABLE, "[]"))]
+    if not indexes or database.engine != "postgresql":
+        return []
+    findings = search_index_findings(await pending_files(database, source, plan), indexes)
+    for finding in findings:
+        log.warning("%s: %s", finding.migration, finding.message)
+    return findings
 
 
 async def _resolve(database: Database, source: MigrationSource, request: str, options: MigrationOptions) -> None:

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from matriarch.common.reasons import Reason
+from matriarch.controller.cache import reconcile_cache
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application
 from matriarch.jobs.result import Result
@@ -470,3 +471,40 @@ async def test_restore_gives_up_on_the_safety_backups_store_with_the_application
     world.env.clock_offset.seconds += 601
     assert status_and_reason(await world.reconcile("Restore", "back"), "Failed") == ("True", "SafetyBackupFailed")
     assert (await workload_replicas(world))["web"] == 3
+
+
+@pytest.mark.parametrize("cache_returns", [True, False])
+async def test_the_cache_is_replaced_before_the_application_starts(world: World, *, cache_returns: bool) -> None:
+    async def template() -> Object:
+        await reconcile_cache(Key("Cache", world.namespace, "orders"), world.env)
+        return (await world.kube.get("Deployment", world.namespace, "orders-cache"))["spec"]["template"]
+
+    orders = await set_up_application(world)
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"cache": {}}})
+    await orders.reconcile()
+    before = await template()
+    await request_restore(world)
+    safety = (await advance_to_closed_gate(world, orders))["status"]["safetyBackup"]
+    backup = await world.reconcile("Backup", safety)
+    job = next(j for j in await world.jobs("backup") if j["metadata"]["ownerReferences"][0]["name"] == safety)
+    await world.complete_job(job, backup_result(backup["status"]["backupName"]))
+    await world.reconcile("Backup", safety)
+    restore = await world.reconcile("Restore", "back")
+    assert await template() == before, "a restore that may still fail keeps the cache"
+    (job,) = await world.jobs("restore")
+    await world.complete_job(job, restore_result(restore["status"]["backupName"]))
+    await world.reconcile("Restore", "back")
+    await orders.reconcile()
+
+    assert (await world.reconcile("Restore", "back"))["status"]["step"] == "start-application"
+    after = await template()
+    assert (after != before, (await workload_replicas(world))["web"]) == (True, 0)
+    if cache_returns:
+        metadata = {**after["metadata"], "name": "cache", "namespace": world.namespace}
+        await world.kube.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": after["spec"]})
+        ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+        await world.kube.patch("Pod", world.namespace, "cache", ready, subresource="status")
+    else:
+        world.env.clock_offset.seconds += 70
+    assert status_and_reason(await world.reconcile("Restore", "back"), "Complete") == ("True", "Complete")
+    assert (await template(), (await workload_replicas(world))["web"]) == (after, 3)

@@ -1,6 +1,7 @@
 """The Migration reconciler against a real API server. The tests finish its Jobs by hand."""
 
 import contextlib
+import json
 from unittest import mock
 
 import pytest
@@ -10,6 +11,7 @@ from matriarch.controller import sql
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application as workloads
+from matriarch.jobs.migration_spec import SEARCH_INDEXES_VARIABLE
 from matriarch.postgres.temporary_login import TOOL_LOGIN
 from tests.apiserver.backup_world import status_and_reason, task_of
 from tests.apiserver.migration_resource.application import RESTORING, application_replicas
@@ -37,6 +39,21 @@ async def test_a_migration_is_ready_on_a_replica_cluster_and_runs_after_its_prom
     assert await world.jobs() == []
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"replica": {"enabled": False}}})
     await reconcile_until(world, "UpToDate", migration_result(0))
+
+
+async def test_the_check_learns_the_search_indexes_of_its_database(world):
+    await start_migration(world, backup={"enabled": False})
+    index = {"cluster": "orders", "table": "a$$b", "target": {"url": "https://search", "index": "items"}}
+    await world.create("SearchIndex", "items", index)
+    await world.create("SearchIndex", "elsewhere", {**index, "database": "other"})
+    await world.reconcile("Migration", "shop")
+    (job,) = await world.jobs()
+    variables = {entry["name"]: entry.get("value") for entry in job["spec"]["template"]["spec"]["containers"][0]["env"]}
+    text = variables[SEARCH_INDEXES_VARIABLE]
+    assert ([(entry["name"], entry["table"]) for entry in json.loads(text)], "$" in text) == (
+        [("items", "a$$b")],
+        False,
+    )
 
 
 async def test_the_application_stays_stopped_until_the_migration_is_deleted(world):

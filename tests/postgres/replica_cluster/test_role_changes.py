@@ -195,7 +195,8 @@ async def test_old_primary_without_later_writes_reports_that_and_rejoins_as_a_cl
 
     await home.crash()
     shutil.rmtree(home.member.paths.pgdata)
-    shutil.rmtree(home.member.paths.volume / "member")
+    for file in home.files.folder.iterdir():
+        file.unlink()
     await home.start()
     await home.wait_following()
     await home.wait_row_count(2)

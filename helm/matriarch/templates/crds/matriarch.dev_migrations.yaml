@@ -603,8 +603,8 @@ spec:
                       migration:
                         type: string
                       kind:
-                        description: '`Destructive`, `Locking`, `MayFail`, or `NotAtomic` if a failure can leave the migration
-                          partly applied.'
+                        description: '`Destructive`, `Locking`, `MayFail`, `NotAtomic` if a failure can leave the migration
+                          partly applied, or `SearchIndex` if it stops one or makes it inexact.'
                         type: string
                       message:
                         type: string

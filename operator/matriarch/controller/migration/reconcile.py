@@ -14,6 +14,7 @@ from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_ab
 from matriarch.controller.metrics.registry import METRICS, forget
 from matriarch.controller.migration import children, topology
 from matriarch.controller.migration.gather import Gathered, gather, with_probe
+from matriarch.controller.migration.search_indexes import add_search_indexes
 from matriarch.controller.migration.status import migration_gauges, migration_status
 from matriarch.controller.migration.tool_login import grant_tool_login, revoke_tool_login
 from matriarch.controller.operations import admission
@@ -108,6 +109,8 @@ async def _execute_action(
             job = children.step_job(
                 env, resource, migration, run, gathered.cluster, gathered.target, members, tool_login=login
             )
+            if run.step is MigrationStep.CHECK:
+                await add_search_indexes(env, job, gathered.cluster, gathered.target)
             await create_if_absent(env, job)
         case Action.CREATE_BACKUP:
             await create_if_absent(env, children.backup_manifest(migration, run))

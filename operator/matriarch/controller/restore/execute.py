@@ -8,6 +8,7 @@ from matriarch.controller.bootstrap.state import BOOTSTRAP_OF
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent, create_job
 from matriarch.controller.restore import application, credentials, live_jobs, physical
+from matriarch.controller.restore.cache import empty_cache
 from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.new_cluster import new_cluster_manifest
 from matriarch.controller.restore.view import RestoreView
@@ -41,6 +42,7 @@ async def stop_application(env: Env, view: RestoreView, plan: RestorePlan) -> No
 
 
 async def start_application(env: Env, view: RestoreView, plan: RestorePlan) -> None:
+    await empty_cache(env, view, plan)  # in case the controller exited at the end of the previous step
     if plan.start:
         await application.restart_workloads(env, view.context.namespace, done=view.restore.metadata.uid)
 

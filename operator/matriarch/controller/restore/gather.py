@@ -111,6 +111,7 @@ async def read_restore(env: Env, resource: Object, restore: Restore, operations:
         base=backup_outcome(base_name, base) if base is not None else None,
         system=status.recovered.system_identifier if status.recovered is not None else None,
         skip_safety=_skips_safety(restore),
+        has_cache=context.cluster is not None and context.cluster.spec.cache is not None,
         stall_timeout=context.stall_timeout,
         size=max((status.checked.size_bytes or 0) if status.checked is not None else 0, source.size),
         sqlite=await read_sqlite_facts(env, restore, context, source, step),

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from matriarch.controller.env import Env
 from matriarch.controller.restore import execute
+from matriarch.controller.restore.cache import empty_cache, read_cache
 from matriarch.controller.restore.gather import (
     ask_source_shipping,
     ask_source_wal,
@@ -52,8 +53,8 @@ LOGICAL_IN_PLACE = {
     RestoreStep.CLOSE: Step(reads=(read_instances,)),
     RestoreStep.SAFETY: Step(action=execute.take_logical_safety_backup),
     RestoreStep.RESTORE: Step(reads=(read_job,), action=execute.load_backup),
-    RestoreStep.OPEN: Step(reads=(read_instances,)),
-    RestoreStep.START_APPLICATION: Step(reads=(read_workloads,), action=execute.start_application),
+    RestoreStep.OPEN: Step(reads=(read_instances,), action=empty_cache),
+    RestoreStep.START_APPLICATION: Step(reads=(read_workloads, read_cache), action=execute.start_application),
 }
 
 PHYSICAL_INTO_NEW_CLUSTER = {
@@ -77,9 +78,11 @@ PHYSICAL_IN_PLACE = {
     RestoreStep.STOP: Step(reads=(read_stopping_instances,), action=execute.stop_instances),
     RestoreStep.RESTORE: Step(reads=(read_job, read_hold), action=execute.fill_volume),
     RestoreStep.START: Step(reads=(read_hold,), action=execute.start_instances),
-    RestoreStep.OPEN: Step(reads=(read_instances,)),
+    RestoreStep.OPEN: Step(reads=(read_instances,), action=empty_cache),
     # The final message names the instance that keeps the replaced data, which the Lease records.
-    RestoreStep.START_APPLICATION: Step(reads=(read_workloads, read_hold), action=execute.start_application),
+    RestoreStep.START_APPLICATION: Step(
+        reads=(read_workloads, read_hold, read_cache), action=execute.start_application
+    ),
 }
 
 TABLES = {

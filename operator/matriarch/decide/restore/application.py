@@ -27,6 +27,9 @@ STORE_TIMEOUT = timedelta(minutes=10)
 GATE_TIMEOUT = timedelta(minutes=5)
 """How long the instances may take to start refusing clients, or to admit them again."""
 
+CACHE_TIMEOUT = timedelta(minutes=1)
+"""How long the application waits for an empty cache. By then the old Pod gets no connections, even on a lost node."""
+
 POLL_INTERVAL = timedelta(seconds=2)
 
 
@@ -124,6 +127,9 @@ def await_open_gate(facts: RestoreFacts) -> RestorePlan:
 
 def start_application(facts: RestoreFacts) -> RestorePlan:
     """Scale the workloads that this Restore stopped back to their previous replica counts."""
+    if facts.is_emptying_cache and not is_overdue(facts, CACHE_TIMEOUT):
+        verdict = Verdict.working("StartingApplication", "Waiting for the cache to restart empty.")
+        return in_progress(facts, RestoreStep.START_APPLICATION, verdict, again=POLL_INTERVAL)
     stopped = tuple(w for w in facts.workloads if w.stopped_by == facts.uid)
     if not stopped:
         return done(facts, RestoreStep.START_APPLICATION)

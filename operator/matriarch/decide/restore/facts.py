@@ -297,6 +297,9 @@ class RestoreFacts:
     left: str = ""
     """The folder that the replaced database system leaves behind in the target's backup stores."""
     sqlite: SqliteRestoreFacts | None = None
+    has_cache: bool = False
+    is_emptying_cache: bool = False
+    """Whether the cache's Pod has yet to be replaced by a ready one."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

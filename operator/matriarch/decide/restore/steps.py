@@ -103,6 +103,9 @@ def complete(facts: RestoreFacts) -> RestorePlan:
     if facts.mode.is_live:
         result = facts.work.result
         message = " ".join((result.message, *result.warnings)) if result else "The Job succeeded; its result is lost."
+        if facts.has_cache:
+            restart = f"kubectl rollout restart deployment {facts.target_name}-cache"
+            message += f" The cache may be stale once live rows have changed; `{restart}` empties it."
     if facts.mode is Mode.RECOVER:
         message = (
             f"Restored into {facts.target_name}, which accepts writes; status.recovered shows the point that "
