@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
@@ -13,6 +14,7 @@ from matriarch.topology.citus.schema import Name, crosses_shards, label
 from matriarch.topology.citus.settings import describe_readers
 
 _MAX_NAMED = 12
+_TEXT_TYPE = re.compile(r"text|character|citext")  # which also matches a qualified name, and an array
 
 _TIME_ZONE = (
     "A session's time zone does not reach the shards. If the application sets one, use "
@@ -20,8 +22,8 @@ _TIME_ZONE = (
 )
 _QUERIES = (
     "Citus refuses an UPDATE that assigns the shard key, even its current value, as ORMs do that save every column. "
-    "Leave it out of SET. A join of two sharded tables must also compare their shard keys, and SELECT FOR UPDATE "
-    f"and WITH RECURSIVE must filter each sharded table by one value of its key. See {GUIDE}#orms."
+    "Leave it out of SET. Filter every sharded table of a query by the tenant's value. Joins, subqueries, SELECT FOR "
+    f"UPDATE and WITH RECURSIVE can fail otherwise. See {GUIDE}#orms."
 )
 _ACROSS_TENANTS = (
     "Citus refuses a correlated subquery from an unsharded table into a sharded one, such as NOT EXISTS: write a "
@@ -39,7 +41,7 @@ _DJANGO = (
 
 
 def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
-    notes = [*_layout_notes(facts), *_column_notes(facts), _TIME_ZONE]
+    notes = [*_unique_name_notes(facts), *_layout_notes(facts), *_column_notes(facts), _TIME_ZONE]
     if facts.setting_readers:
         notes.append(describe_readers(facts.setting_readers, limit=None))
     notes += [_QUERIES, _ACROSS_TENANTS]
@@ -50,6 +52,26 @@ def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
     return [*notes, *_key_notes(facts, keys), *_other_table_lists(facts, keys)]
 
 
+def _unique_name_notes(facts: SchemaFacts) -> Iterator[str]:
+    """A generated ID is unique without its key. A name that people choose is not, so this note comes first."""
+    lost: dict[Name, list[str]] = {}
+    for name in facts.sharded:
+        table = facts.tables[name]
+        for key in table.unique_keys:
+            has_text = not key.columns or any(_TEXT_TYPE.search(table.columns[column]) for column in key.columns)
+            if has_text and not key.is_primary and facts.shard_key(name) not in key.columns:
+                lost.setdefault(name, []).append(f"{label(name)} ({', '.join(key.columns) or key.name})")
+    if not lost:
+        return
+    note = (
+        "These unique keys seem to hold names rather than generated IDs, and two tenants could get the same value: "
+        f"{_names(key for keys in lost.values() for key in keys)}."
+    )
+    if others := {name: facts.shard_key(name) for name in facts.sharded if name not in lost}:
+        note += f" To keep them, do not shard those tables: {_table_options(others)}"
+    yield note
+
+
 def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
     if copied := _names(label(name) for name, table in facts.tables.items() if table.kind == "reference"):
         yield (
@@ -58,6 +80,9 @@ def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
         )
     if with_tenant := _copied_tables_with_tenant(facts):
         yield f"Copied tables that have the tenant can be sharded instead: {_table_options(with_tenant)}"
+        nullable = (name for name, column in with_tenant.items() if column not in facts.tables[name].not_null)
+        if names := _names(map(label, nullable)):
+            yield f"Before you shard {names}, give every row a tenant, and make that column NOT NULL."
     managed = _names(label(name) for name, table in facts.tables.items() if table.kind == "managed")
     if managed:
         yield f"These tables stay on the coordinator, but Citus manages them for their foreign keys: {managed}."
@@ -75,8 +100,9 @@ def _copied_tables_with_tenant(facts: SchemaFacts) -> dict[Name, str]:
     found = {}
     for key in keys:
         table = facts.tables[key.table]
-        has_tenant = (key.target, key.target_columns) in tenants and key.columns[0] in table.not_null
-        if table.kind == "reference" and has_tenant:
+        if table.kind != "reference" or (key.target, key.target_columns) not in tenants:
+            continue
+        if key.table not in found or key.columns[0] in table.not_null:
             found[key.table] = key.columns[0]
     return found
 
