@@ -115,6 +115,10 @@ spec:
                   message: 'method litestream restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest'
                   rule: has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) || self.source.store.method
                     != 'litestream'
+                - fieldPath: .source.store.method
+                  message: 'method pages restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest'
+                  rule: has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) || self.source.store.method
+                    != 'pages'
               properties:
                 source:
                   description: What to restore. Set exactly one of `backup`, `schedule` and `store`.
@@ -510,11 +514,12 @@ spec:
                           pattern: ^[-_.:%a-zA-Z0-9]+$
                           type: string
                         method:
-                          description: Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `litestream`
-                            reads the shipped changes of a SQLite cluster, and needs `recoveryTarget`.
+                          description: Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `pages`
+                            and `litestream` read the shipped changes of a SQLite cluster, and need `recoveryTarget`.
                           enum:
                             - logical
                             - physical
+                            - pages
                             - litestream
                           type: string
                         keySecret:
@@ -1507,13 +1512,16 @@ spec:
                             - fieldPath: .shipping.store
                               message: 'Litestream deletes old files with the store''s credentials, and supports neither deleteCredentials,
                                 objectLock nor a custom https endpoint for gcs: ship to another store'
-                              rule: '!has(self.shipping) || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
-                                : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials) || has(s.s3.objectLock)
-                                : has(s.gcs) && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
+                              rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'')
+                                || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name)
+                                && (has(s.s3) ? has(s.s3.deleteCredentials) || has(s.s3.objectLock) : has(s.gcs) && has(s.gcs.endpoint)
+                                && s.gcs.endpoint.startsWith(''https:'')))'
                             - fieldPath: .shipping.store
-                              message: 'shipping does not support an azure store: ship to an s3, gcs or local store'
-                              rule: '!has(self.shipping) || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
-                                : self.stores[0].name) && has(s.azure))'
+                              message: 'Litestream does not support an azure store: set shipping.method to pages, or use another
+                                store'
+                              rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'')
+                                || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name)
+                                && has(s.azure))'
                           properties:
                             stores:
                               description: Backup stores. The first is the default.
@@ -2009,18 +2017,26 @@ spec:
                             shipping:
                               description: For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`.
                                 Disabled by default.
-                              required:
-                                - unencrypted
                               type: object
+                              x-kubernetes-validations:
+                                - fieldPath: .unencrypted
+                                  message: 'Litestream cannot encrypt: set method to pages, or unencrypted to i-accept-plaintext-backups'
+                                  rule: has(self.unencrypted) || (has(self.method) && self.method == 'pages')
                               properties:
+                                method:
+                                  description: '`pages` stores changed pages, encrypted like the backups. `litestream` (default)
+                                    costs less CPU for a busy file of several GB, but cannot encrypt.'
+                                  enum:
+                                    - pages
+                                    - litestream
+                                  type: string
                                 unencrypted:
-                                  description: Must be `i-accept-plaintext-backups`, because Litestream cannot encrypt. Backups
-                                    stay encrypted.
+                                  description: For `litestream`, it must be `i-accept-plaintext-backups`. Backups stay encrypted.
                                   enum:
                                     - i-accept-plaintext-backups
                                   type: string
                                 store:
-                                  description: An `s3`, `gcs` or `local` store in `stores`. Defaults to the first.
+                                  description: A store in `stores`, for `litestream` not an `azure` one. Defaults to the first.
                                   maxLength: 40
                                   minLength: 1
                                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -2453,6 +2469,10 @@ spec:
                     takenAt:
                       description: 'Time of the data: the start of a logical backup or the end of a physical one.'
                       format: date-time
+                      type: string
+                    shippedState:
+                      description: Identifies the state among a SQLite cluster's shipped changes.
+                      maxLength: 40
                       type: string
                     postgresVersion:
                       type: string

@@ -1,4 +1,4 @@
-# A SQLite database with nightly backups, and an application that shares its volume. See docs/local/sqlite.md.
+# A SQLite database with nightly and continuous backups, and an application that shares its volume. See docs/local/sqlite.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
@@ -15,6 +15,8 @@ spec:
       - name: volume
         local:
           size: 5Gi
+    shipping:
+      method: pages # encrypted, every 30 seconds, for point-in-time recovery
 ---
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
@@ -50,6 +52,9 @@ spec:
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000 # any user can write the file
+        # Some volumes get their group from the first Pod that mounts them. On OpenShift, remove this.
+        fsGroup: 999
+        fsGroupChangePolicy: OnRootMismatch
         seLinuxOptions:
           level: s0:c123,c456,c789 # the same as the DatabaseCluster's
         seccompProfile:

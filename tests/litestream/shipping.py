@@ -14,7 +14,8 @@ import apsw
 
 from dev.toolchain import programs
 from matriarch.backup.sqlite.litestream.recovery import ShippedDatabase
-from matriarch.backup.sqlite.litestream.sidecar import Sidecar, read_state
+from matriarch.backup.sqlite.litestream.sidecar import Sidecar
+from matriarch.backup.sqlite.shipping_state import read_state
 from matriarch.common.cancellation import StopFlag
 from matriarch.decide.sqlite.litestream import ShippingState
 from matriarch.jobs.litestream import ShippingSpec

@@ -251,6 +251,13 @@ BACKUPS: tuple[InvalidManifest, ...] = (
         "method litestream restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest",
     ),
     InvalidManifest(
+        "changed pages without a recovery target",
+        "Restore",
+        {"source": {"backup": None, "store": {"s3": S3, "method": "pages"}}},
+        "spec.source.store.method",
+        "method pages restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest",
+    ),
+    InvalidManifest(
         "a restore run again",
         "Restore",
         {"target": {"cluster": "other"}},

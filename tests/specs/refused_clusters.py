@@ -100,7 +100,13 @@ CLUSTERS: tuple[InvalidManifest, ...] = (
         "shipping to Azure",
         SQLITE | {"backup": {"stores": [{"name": "main", "azure": AZURE}], "shipping": _SHIPPING}},
         "spec.backup.shipping.store",
-        "shipping does not support an azure store: ship to an s3, gcs or local store",
+        "Litestream does not support an azure store: set shipping.method to pages, or use another store",
+    ),
+    invalid_cluster(
+        "shipping in plaintext without consent",
+        SQLITE | {"backup": {"stores": [{"name": "main", "s3": S3}], "shipping": {"method": "litestream"}}},
+        "spec.backup.shipping.unencrypted",
+        "Litestream cannot encrypt: set method to pages, or unencrypted to i-accept-plaintext-backups",
     ),
     *(
         invalid_cluster(f"{field} with sqlite", SQLITE | change, f"spec{field}", _SQLITE_MESSAGES[field])

@@ -87,9 +87,9 @@ class RestoreStore(Model):
     ended before the recovery target. If that is unknown, as for `name`, the oldest with continuous WAL is used; an ID
     is then faster.
     """
-    method: Literal["logical", "physical", "litestream"] | None = None
-    """Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `litestream` reads the shipped
-    changes of a SQLite cluster, and needs `recoveryTarget`.
+    method: Literal["logical", "physical", "pages", "litestream"] | None = None
+    """Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `pages` and `litestream` read the
+    shipped changes of a SQLite cluster, and need `recoveryTarget`.
     """
     key_secret: EncryptionKeyRef | None = None
     """The backup's encryption key. Required unless it is unencrypted."""
@@ -433,6 +433,15 @@ class RestoreSpec(OneShot):
                 s.recovery_target is None and s.source.store is not None and s.source.store.method == "litestream"
             ),
         ),
+        Rule(
+            cel="has(self.recoveryTarget) || !has(self.source.store) || !has(self.source.store.method) ||"
+            " self.source.store.method != 'pages'",
+            message="method pages restores a point in time: set recoveryTarget.time, or recoveryTarget.to: latest",
+            field=".source.store.method",
+            broken=lambda s: (
+                s.recovery_target is None and s.source.store is not None and s.source.store.method == "pages"
+            ),
+        ),
     )
 
 
@@ -456,6 +465,8 @@ class CheckedBackup(Model):
     manifest_sha256: str | None = None
     taken_at: Time | None = None
     """Time of the data: the start of a logical backup or the end of a physical one."""
+    shipped_state: Annotated[str, Field(max_length=40)] | None = None
+    """Identifies the state among a SQLite cluster's shipped changes."""
     postgres_version: str | None = None
     size_bytes: Int64 | None = None
     """Uncompressed size."""

@@ -36,7 +36,7 @@ class DrillTask:
     method: Literal["logical", "physical"]
     folder: str  # the directory of the temporary server; whatever the drill creates in it is removed
     manifest_sha256: str | None = None  # the manifest must match this checksum from the Backup's status
-    archive: bool = False  # physical only: replay the WAL archive in the backup's folder to its end
+    archive: bool = False  # replay the WAL archive in the backup's folder, or SQLite's changed pages, to the end
     archived_to: str | None = None  # the LSN that the archive must reach: the last that the cluster reports as stored
     queries: tuple[DrillQuery, ...] = ()
     amcheck: Amcheck = "structure"

@@ -70,11 +70,24 @@ class JobKind:
         return ("python", "-m", self.entry_point)
 
 
+def _reads_litestream(task: VerifyTask | RestoreTask | TablesTask) -> bool:
+    return task.shipped is not None and task.shipped.method == "litestream"
+
+
 KINDS = (
     JobKind(
         task="verify",
         payload=VerifyTask,
-        matches=lambda task: task.shipped is not None,
+        matches=lambda task: task.shipped is not None and task.shipped.method == "pages",
+        handler="matriarch.backup.sqlite.pages.jobs:verify",
+        entry_point="matriarch.backup.job",
+        label="verify",
+        reports_progress=True,
+    ),
+    JobKind(
+        task="verify",
+        payload=VerifyTask,
+        matches=_reads_litestream,
         handler="matriarch.backup.sqlite.litestream.jobs:verify",
         entry_point="matriarch.backup.job",
         label="verify",
@@ -85,7 +98,7 @@ KINDS = (
     JobKind(
         task="restore",
         payload=RestoreTask,
-        matches=lambda task: task.shipped is not None,
+        matches=_reads_litestream,
         handler="matriarch.backup.sqlite.job_handlers:run_restore",
         entry_point="matriarch.backup.job",
         label="restore",
@@ -174,7 +187,7 @@ KINDS = (
     JobKind(
         task="tables",
         payload=TablesTask,
-        matches=lambda task: task.shipped is not None,
+        matches=_reads_litestream,
         handler="matriarch.backup.sqlite.job_handlers:run_tables",
         entry_point="matriarch.backup.job",
         label="tables",

@@ -1,15 +1,24 @@
-"""The input of the Litestream sidecar, and the payloads of a point-in-time restore. Field names are JSON keys."""
+"""The input of a SQLite cluster's shipping sidecar, and the payloads of a point-in-time restore.
+
+Field names are JSON keys.
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Literal
 
+from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.repository.spec import StoreSpec
 
 SPEC_VARIABLE = "MATRIARCH_SHIPPING"
 RUN_FOLDER = "/run/litestream"
 """An emptyDir with the program, its configuration and the sidecar's state."""
 PROGRAM = f"{RUN_FOLDER}/litestream"
+PAGES_RUN_FOLDER = "/run/shipping"
+"""An emptyDir with the state of the sidecar that ships changed pages."""
+
+ShippingMethod = Literal["litestream", "pages"]
 
 DEFAULT_SYNC_INTERVAL_MILLISECONDS = 30_000
 DEFAULT_RECOVERY_WINDOW_DAYS = 7
@@ -23,6 +32,7 @@ class ShippingSpec:
     store: StoreSpec  # the cluster's folder
     sync_interval_milliseconds: int = DEFAULT_SYNC_INTERVAL_MILLISECONDS
     recovery_window_days: int = DEFAULT_RECOVERY_WINDOW_DAYS
+    key: str | None = field(default=None, metadata=LEFT_OUT)  # for pages: the file of the encryption key
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,6 +41,8 @@ class ShippedTarget:
 
     time: str | None = None  # None: the latest state
     shipped_until: str | None = None  # the source has shipped every commit before this time, if that is known
+    method: ShippingMethod = field(default="litestream", metadata=LEFT_OUT)
+    verified: str | None = field(default=None, metadata=LEFT_OUT)  # `ShippedResult.state` of the verify step
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,3 +55,4 @@ class ShippedResult:
     rows: int
     location: str
     folder: str | None = None  # the cluster's folder, if the Job had to find it in the store
+    state: str | None = field(default=None, metadata=LEFT_OUT)  # the exact time for pages, or Litestream's transaction

@@ -6,7 +6,8 @@ the code that configures it and checks what it restores.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
 from matriarch.resources.blueprint import Object
 from matriarch.resources.store_secrets import SecretFiles
@@ -18,12 +19,16 @@ RUN_PATH = "/run/litestream"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SidecarSettings:
-    litestream_image: str
+    litestream_image: str | None
+    """None for the sidecar that ships changed pages."""
     spec: str
     """A ShippingSpec as JSON."""
     store_files: tuple[SecretFiles, ...] = ()
     claim: str | None = None
     """The PVC of a local store."""
+    key_files: tuple[SecretFiles, ...] = ()
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """Those that the store's cloud identity needs."""
 
 
 def add_program(pod_spec: Object, image: str) -> None:

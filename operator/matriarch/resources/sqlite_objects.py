@@ -13,13 +13,17 @@ from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.claim import VERSION, claim
 from matriarch.resources.containers import container_security, customize_instance, pod_security
 from matriarch.resources.escaping import escape_json
-from matriarch.resources.jobs.job import claim_label, store_mounts, store_volumes
+from matriarch.resources.jobs.job import KEY_PATH, claim_label, store_mounts, store_volumes
 from matriarch.resources.litestream import SidecarSettings
 from matriarch.resources.metadata import with_metadata
 from matriarch.resources.placement import placement, set_preferred_node
 from matriarch.resources.pod import container_resources
+from matriarch.resources.store_secrets import projected_volume
 
 CONTAINER = "sqlite"
+PAGES_CONTAINER = "shipping"
+PAGES_RUN_PATH = "/run/shipping"
+"""An emptyDir with that container's state. `jobs/litestream.py` defines the same path for the Pod."""
 IDENTIFIER = "matriarch.dev/system-identifier"
 """Annotation on the PVC. It names the folder of the backups, so a cluster that adopts the volume continues there."""
 _REQUESTS = {"cpu": "10m", "memory": "64Mi"}
@@ -124,7 +128,17 @@ def _add_sidecar(manifest: Object, blueprint: Blueprint, sidecar: SidecarSetting
     spec["volumes"] += store_volumes(sidecar.store_files, sidecar.claim)
     manifest["metadata"]["labels"] |= claim_label(sidecar.claim)  # Jobs that mount the store prefer this node
     manifest["metadata"]["annotations"]["kubectl.kubernetes.io/default-container"] = CONTAINER
-    litestream.add_program(spec, sidecar.litestream_image)
+    if sidecar.litestream_image is not None:
+        litestream.add_program(spec, sidecar.litestream_image)
+        return
+    container |= {"name": PAGES_CONTAINER, "command": ["python", "-m", "matriarch.engines.sqlite.pages"]}
+    manifest["metadata"]["labels"] |= sidecar.labels
+    spec["volumes"].append({"name": "shipping", "emptyDir": {}})
+    for each in spec["containers"]:
+        each["volumeMounts"].append({"name": "shipping", "mountPath": PAGES_RUN_PATH})
+    if sidecar.key_files:
+        spec["volumes"].append(projected_volume("key", sidecar.key_files))
+        container["volumeMounts"].append({"name": "key", "mountPath": KEY_PATH, "readOnly": True})
 
 
 def _container(blueprint: Blueprint) -> Object:

@@ -579,6 +579,10 @@ spec:
                       minLength: 1
                       pattern: ^[-._a-zA-Z0-9]+$
                       type: string
+                startsChain:
+                  description: Whether the SQLite cluster shipped its changed pages to the same store, where they follow this
+                    backup.
+                  type: boolean
                 location:
                   description: 'URL of the data object, such as `s3://bucket/prefix/…`: the file map of a physical backup,
                     otherwise the SQL.'

@@ -2731,13 +2731,13 @@ spec:
                     - fieldPath: .shipping.store
                       message: 'Litestream deletes old files with the store''s credentials, and supports neither deleteCredentials,
                         objectLock nor a custom https endpoint for gcs: ship to another store'
-                      rule: '!has(self.shipping) || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
-                        : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials) || has(s.s3.objectLock) : has(s.gcs)
-                        && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
+                      rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'') || !self.stores.exists(s,
+                        s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials)
+                        || has(s.s3.objectLock) : has(s.gcs) && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
                     - fieldPath: .shipping.store
-                      message: 'shipping does not support an azure store: ship to an s3, gcs or local store'
-                      rule: '!has(self.shipping) || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
-                        : self.stores[0].name) && has(s.azure))'
+                      message: 'Litestream does not support an azure store: set shipping.method to pages, or use another store'
+                      rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'') || !self.stores.exists(s,
+                        s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name) && has(s.azure))'
                   properties:
                     stores:
                       description: Backup stores. The first is the default.
@@ -3227,18 +3227,26 @@ spec:
                     shipping:
                       description: For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`. Disabled
                         by default.
-                      required:
-                        - unencrypted
                       type: object
+                      x-kubernetes-validations:
+                        - fieldPath: .unencrypted
+                          message: 'Litestream cannot encrypt: set method to pages, or unencrypted to i-accept-plaintext-backups'
+                          rule: has(self.unencrypted) || (has(self.method) && self.method == 'pages')
                       properties:
+                        method:
+                          description: '`pages` stores changed pages, encrypted like the backups. `litestream` (default) costs
+                            less CPU for a busy file of several GB, but cannot encrypt.'
+                          enum:
+                            - pages
+                            - litestream
+                          type: string
                         unencrypted:
-                          description: Must be `i-accept-plaintext-backups`, because Litestream cannot encrypt. Backups stay
-                            encrypted.
+                          description: For `litestream`, it must be `i-accept-plaintext-backups`. Backups stay encrypted.
                           enum:
                             - i-accept-plaintext-backups
                           type: string
                         store:
-                          description: An `s3`, `gcs` or `local` store in `stores`. Defaults to the first.
+                          description: A store in `stores`, for `litestream` not an `azure` one. Defaults to the first.
                           maxLength: 40
                           minLength: 1
                           pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
@@ -4493,10 +4501,10 @@ spec:
                         store:
                           type: string
                         location:
-                          description: The cluster's folder. Litestream's files are in its subfolder `litestream`.
+                          description: The cluster's folder. The changes are in its subfolder `pages` or `litestream`.
                           type: string
                         encrypted:
-                          description: Always false.
+                          description: Always false with Litestream.
                           type: boolean
                         recoveryWindowDays:
                           type: integer

@@ -107,6 +107,8 @@ class BackupStatus(Status):
     """The cluster's folder under the store's prefix, for a Restore's `source.store.cluster`."""
     key_secret: EncryptionKeyRef | None = None
     """The Secret with the encryption key."""
+    starts_chain: bool | None = None
+    """Whether the SQLite cluster shipped its changed pages to the same store, where they follow this backup."""
     location: Annotated[str, Field(max_length=1024)] | None = None
     """URL of the data object, such as `s3://bucket/prefix/…`: the file map of a physical backup, otherwise the SQL."""
     manifest_sha256: str | None = None

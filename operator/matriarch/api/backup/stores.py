@@ -370,14 +370,27 @@ def _archives_nowhere(b: BackupSettings) -> bool:
 
 
 class Shipping(Model):
-    """Ships a SQLite database's changes with Litestream, for point-in-time recovery (PITR). They are not encrypted."""
+    """Ships a SQLite database's changes to a store, for point-in-time recovery (PITR)."""
 
-    unencrypted: Literal["i-accept-plaintext-backups"]
-    """Must be `i-accept-plaintext-backups`, because Litestream cannot encrypt. Backups stay encrypted."""
+    method: Literal["pages", "litestream"] | None = None
+    """`pages` stores changed pages, encrypted like the backups. `litestream` (default) costs less CPU for a busy file
+    of several GB, but cannot encrypt.
+    """
+    unencrypted: Literal["i-accept-plaintext-backups"] | None = None
+    """For `litestream`, it must be `i-accept-plaintext-backups`. Backups stay encrypted."""
     store: StoreName | None = None
-    """An `s3`, `gcs` or `local` store in `stores`. Defaults to the first."""
+    """A store in `stores`, for `litestream` not an `azure` one. Defaults to the first."""
     recovery_window_days: Annotated[int, Field(ge=1, le=90)] | None = None
     """Days for which any point in time can be restored. Defaults to 7."""
+
+    rules: ClassVar[tuple[Rule, ...]] = (
+        Rule(
+            cel="has(self.unencrypted) || (has(self.method) && self.method == 'pages')",
+            message="Litestream cannot encrypt: set method to pages, or unencrypted to i-accept-plaintext-backups",
+            field=".unencrypted",
+            broken=lambda s: s.unencrypted is None and s.method != "pages",
+        ),
+    )
 
 
 def _cannot_ship(store: ClusterStore) -> bool:
@@ -386,6 +399,7 @@ def _cannot_ship(store: ClusterStore) -> bool:
     return store.gcs is not None and (store.gcs.endpoint or "").startswith("https:")
 
 
+_NO_LITESTREAM = "!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == 'pages')"
 _SHIPS_TO = "s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name)"
 
 
@@ -442,21 +456,25 @@ class BackupSettings(Model):
             broken=lambda b: b.shipping is not None and b.shipping_store is None,
         ),
         Rule(
-            cel=f"!has(self.shipping) || !self.stores.exists(s, {_SHIPS_TO} && (has(s.s3)"
+            cel=f"{_NO_LITESTREAM} || !self.stores.exists(s, {_SHIPS_TO} && (has(s.s3)"
             " ? has(s.s3.deleteCredentials) || has(s.s3.objectLock)"
             " : has(s.gcs) && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith('https:')))",
             message="Litestream deletes old files with the store's credentials, and supports neither "
             "deleteCredentials, objectLock nor a custom https endpoint for gcs: ship to another store",
             field=".shipping.store",
-            broken=lambda b: b.shipping_store is not None and _cannot_ship(b.shipping_store),
+            broken=lambda b: not b.ships_pages and b.shipping_store is not None and _cannot_ship(b.shipping_store),
         ),
         Rule(
-            cel=f"!has(self.shipping) || !self.stores.exists(s, {_SHIPS_TO} && has(s.azure))",
-            message="shipping does not support an azure store: ship to an s3, gcs or local store",
+            cel=f"{_NO_LITESTREAM} || !self.stores.exists(s, {_SHIPS_TO} && has(s.azure))",
+            message="Litestream does not support an azure store: set shipping.method to pages, or use another store",
             field=".shipping.store",
-            broken=lambda b: b.shipping_store is not None and b.shipping_store.azure is not None,
+            broken=lambda b: not b.ships_pages and b.shipping_store is not None and b.shipping_store.azure is not None,
         ),
     )
+
+    @property
+    def ships_pages(self) -> bool:
+        return self.shipping is not None and self.shipping.method == "pages"
 
     @property
     def shipping_store(self) -> ClusterStore | None:

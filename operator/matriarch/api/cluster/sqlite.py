@@ -81,9 +81,9 @@ class ShippingStatus(Model):
 
     store: str | None = None
     location: str | None = None
-    """The cluster's folder. Litestream's files are in its subfolder `litestream`."""
+    """The cluster's folder. The changes are in its subfolder `pages` or `litestream`."""
     encrypted: bool | None = None
-    """Always false."""
+    """Always false with Litestream."""
     recovery_window_days: int | None = None
     shipped_until: Time | None = None
     """Every commit before this time is in the store."""

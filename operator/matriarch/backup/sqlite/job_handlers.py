@@ -15,6 +15,8 @@ from matriarch.backup.sqlite.backup import BackupRequest, backup
 from matriarch.backup.sqlite.drill import drill, summarize_drill
 from matriarch.backup.sqlite.litestream import jobs as litestream_jobs
 from matriarch.backup.sqlite.litestream.pause import shipping_paused
+from matriarch.backup.sqlite.pages import jobs as pages_jobs
+from matriarch.backup.sqlite.pages.states import find_state
 from matriarch.backup.sqlite.restore import RestoreRequest, restore
 from matriarch.backup.sqlite.tables import copy_tables, restore_tables, temporary_file
 from matriarch.common.cancellation import in_thread
@@ -92,7 +94,12 @@ def _sweep(job: Job, task: BackupTask) -> list[str]:
 def _restore(job: Job, task: RestoreTask) -> Result:
     path = _database_path(job)
     task = replace(task, keep_old=task.mode == "in-place")
-    request = RestoreRequest(store=job.store, path=path, keys=job.keys, task=task, tracker=job.tracker, stop=job.stop)
+    state = None
+    if task.shipped is not None and task.shipped.method == "pages":
+        task, state = pages_jobs.verified_state(job.store, task)
+    request = RestoreRequest(
+        store=job.store, path=path, keys=job.keys, task=task, state=state, tracker=job.tracker, stop=job.stop
+    )
     with translate_errors(path):
         path.parent.mkdir(exist_ok=True)
     with pod_volume.maintenance_lock(path, job.stop, LOCK_TIMEOUT), shipping_paused(path):
@@ -101,6 +108,11 @@ def _restore(job: Job, task: RestoreTask) -> Result:
             contents = f"{outcome.tables} tables with {outcome.rows} rows"
             message = f"{outcome.backup_name} was restored: {contents} match the backup."
             result = job.completed(message, restore=outcome)
+            kept = outcome.kept
+        elif state is not None:
+            outcome = restore(request)
+            shipped = pages_jobs.describe(state, path, outcome.tables, outcome.rows)
+            result = job.completed(f"The database as of {shipped.time} was restored.", shipped=shipped)
             kept = outcome.kept
         else:
             shipped, old = litestream_jobs.restore(job, task, path)
@@ -117,7 +129,10 @@ def _restore(job: Job, task: RestoreTask) -> Result:
 
 def run_drill(job: Job, task: DrillTask) -> Result:
     """Restore a backup into a temporary file and check it."""
-    outcome = drill(task, job.store, job.keys, job.tracker, job.stop)
+    state = None
+    if task.archive:  # The changed pages that follow the backup are applied too.
+        state = find_state([(job.store, catalog.find(job.store, task.backup))], None)
+    outcome = drill(task, job.store, job.keys, job.tracker, job.stop, state)
     require_restore_fits()
     return job.completed(summarize_drill(outcome), drill=outcome, warnings=tuple(job.tracker.warnings))
 
@@ -136,6 +151,9 @@ def _restore_tables(job: Job, task: TablesTask) -> TablesResult:
     path = _database_path(job)
     if task.shipped is None:
         return restore_tables(job.store, job.keys, path, task, job.tracker, job.stop)
+    if task.shipped.method == "pages":
+        pinned, state = pages_jobs.verified_state(job.store, task)
+        return restore_tables(job.store, job.keys, path, pinned, job.tracker, job.stop, state)
     with temporary_file(task) as restored:
         origin = f"the database as of {litestream_jobs.restore_file(job, task.shipped, restored, '').time}"
         return TablesResult(origin=origin, tables=copy_tables(restored, path, task, job.tracker, job.stop))

@@ -15,6 +15,7 @@ import subprocess
 import sys
 import threading
 import time
+from dataclasses import replace
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -24,7 +25,8 @@ from matriarch.backup.sqlite.pod_volume import create_database
 from matriarch.common.errors import MatriarchError
 from matriarch.common.jsonclass import encode
 from matriarch.common.logs import configure_logging
-from matriarch.decide.sqlite.report import PORT, READY_PATH, STATUS_PATH, Report
+from matriarch.common.reasons import Reason
+from matriarch.decide.sqlite.report import PORT, READY_PATH, STATUS_PATH, Fault, Report
 
 log = logging.getLogger("matriarch.sqlite")
 
@@ -74,6 +76,22 @@ def _keep_monitor_running(path: Path) -> None:
         time.sleep(RESTART_DELAY)
 
 
+def try_to_create(path: Path) -> Fault | None:
+    try:
+        create_database(path)
+    except MatriarchError as error:
+        if getattr(error, "reason", "") != Reason.PERMISSION_DENIED:
+            return Fault(reason="DatabaseUnreadable", message=str(error))
+        # The kubelet sets the group of some volumes only for the first Pod that mounts them.
+        message = (
+            f"The volume is not writable for user {os.geteuid()}, as when the application mounted it first. Set "
+            f"securityContext.fsGroup: {os.getegid()} in the application's Pod template. Then stop the application, "
+            "and delete this Pod."
+        )
+        return Fault(reason="VolumeNotWritable", message=message)
+    return None
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description="Watch the database file of a SQLite cluster.")
     parser.add_argument("path", type=Path)
@@ -84,14 +102,12 @@ def main() -> None:
     monitor = Monitor(arguments.path)
     # As PID 1, the process would ignore SIGTERM. It is safe to end at any point.
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
-    if arguments.create:
-        try:
-            create_database(arguments.path)
-        except MatriarchError as error:
-            log.error("%s", error)
-            sys.exit(1)
     server = StatusServer("")
     threading.Thread(target=server.serve_forever, daemon=True).start()
+    while arguments.create and (fault := try_to_create(arguments.path)) is not None:
+        log.error("%s", fault.message)
+        server.report = replace(Monitor(arguments.path).poll(), fault=fault)
+        time.sleep(RESTART_DELAY)
     if arguments.monitor:
         threading.Thread(target=_keep_monitor_running, args=(arguments.path,), daemon=True).start()
     log.info("watching %s", arguments.path)

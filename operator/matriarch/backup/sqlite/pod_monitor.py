@@ -16,14 +16,14 @@ from pathlib import Path
 
 import apsw
 
-from matriarch.backup.sqlite.litestream.sidecar import read_state
 from matriarch.backup.sqlite.pod_volume import maintenance_lock
+from matriarch.backup.sqlite.shipping_state import read_state
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError
 from matriarch.common.files import file_size
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.report import Fault, Report
-from matriarch.jobs.litestream import RUN_FOLDER
+from matriarch.jobs.litestream import PAGES_RUN_FOLDER, RUN_FOLDER
 from matriarch.sql.sqlite import check_request, database
 from matriarch.sql.sqlite.integrity import check_integrity, check_length, require_intact
 
@@ -64,6 +64,7 @@ class Monitor:
             self._checked_inode = None
             self._set_fault(Fault(reason="DatabaseUnreadable", message=f"Cannot read {self.path}: {error}."))
         volume = shutil.disk_usage(self.path.parent.parent)
+        run_folder = next(filter(Path.is_dir, map(Path, (PAGES_RUN_FOLDER, RUN_FOLDER))), None)
         return Report(
             version=apsw.sqlite_lib_version(),
             size_bytes=file_size(self.path) + file_size(Path(f"{self.path}-wal")),
@@ -71,7 +72,7 @@ class Monitor:
             total_bytes=volume.total,
             fault=self._fault,
             checked_at=self._checked_at,
-            shipping=read_state(Path(RUN_FOLDER)) if Path(RUN_FOLDER).is_dir() else None,
+            shipping=read_state(run_folder) if run_folder is not None else None,
             replaced_files=tuple(sorted(map(str, self.path.parent.glob(f"{self.path.name}.before-*"))))[:_MAX_LISTED],
             index_mismatch=self._index_mismatch and self._fault is None,
         )

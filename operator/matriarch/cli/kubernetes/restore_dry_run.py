@@ -255,7 +255,7 @@ async def _check_access(kube: Kube, request: _Request, backup: Object) -> None:
         if refusals.needs_current_archive(target, is_local="local" in chosen) and not request.is_shipped:
             _refuse(_check_archive(backup, chosen, cluster))
         _refuse(await check_store(kube, backup, chosen))
-        if not request.is_shipped:
+        if not request.is_shipped or status_of(backup).get("startsChain"):  # Litestream needs no key.
             _refuse(await check_key(kube, backup, cluster))
 
 

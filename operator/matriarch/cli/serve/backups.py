@@ -11,7 +11,7 @@ from functools import cache, partial
 from typing import Any
 
 from matriarch.backup.continuous import BASE_SCHEDULE
-from matriarch.backup.sqlite.pages.states import StoredState
+from matriarch.backup.sqlite.pages.states import StoredState, refuse_emptied_state
 from matriarch.backup.survivors import checked_retention
 from matriarch.cli.project.handover import hand_over
 from matriarch.cli.project.stale_database import require_current_database
@@ -30,7 +30,7 @@ from matriarch.cli.standalone.backups.shrinking import (
     describe_problem,
     refuse_if_emptied,
 )
-from matriarch.cli.standalone.backups.sqlite_states import newest_state, refuse_emptied_state
+from matriarch.cli.standalone.backups.sqlite_states import newest_state
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread

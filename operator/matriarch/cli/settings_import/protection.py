@@ -28,7 +28,7 @@ def protect(cluster: str, resources: BackupResources, spec: Mapping[str, Any], a
     schedule = resources.schedules[0]["spec"]
     scheduled = f"up to {longest_interval(schedule['cron'])}, the time between two backups."
     if spec.get("engine") == "sqlite":
-        return Protection(resources, f"{scheduled} Set spec.backup.shipping to lose less.")
+        return Protection(resources, f"{scheduled} Set spec.backup.shipping.method to pages to lose less.")
     own_archive = spec.get("backup", {}).get("walArchive") or {}
     if own_archive.get("enabled") is False:
         return Protection(resources, f"{scheduled} The cluster's spec.backup.walArchive is disabled.")

@@ -2,6 +2,7 @@
 
 That is so when the WAL archive has no usable base backup, as in a new bucket or after a gap. It is also so, with or
 without an archive, after a restore or a major upgrade, for a new shard, and after a store's key was replaced.
+SQLite's changed pages need a backup to follow.
 
 The need is derived from the cluster's Backups and Restores at every reconcile, so it survives a restart of the
 controller. `bootstrap.fromStore` and a major upgrade create their first Backup themselves, because they wait for it.
@@ -14,7 +15,7 @@ from datetime import datetime, timedelta
 
 from matriarch.common.digests import short_digest
 from matriarch.controller.backup import archive_bases
-from matriarch.controller.backup.context import BackupContext, creation_order, is_base, is_finished
+from matriarch.controller.backup.context import BackupContext, creation_order, is_base, is_finished, pages_location
 from matriarch.controller.bootstrap.state import BootstrapPhase
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
@@ -24,6 +25,7 @@ from matriarch.decide.backup.unreadable import backup_to_repeat
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import Manifest, annotations_of, condition_of, parse_time, status_of, status_time
 from matriarch.decide.restore.facts import RestoreStep, StepState
+from matriarch.decide.sqlite.litestream import WAITING_FOR_BACKUP
 from matriarch.kube.client import Object
 from matriarch.resources.backup import RESTORE, backup_resource
 from matriarch.resources.members import PARENT_LABEL, members
@@ -66,6 +68,8 @@ async def ensure(env: Env, context: BackupContext) -> bool:
     for store, backup in unreadable.items():
         if await _repeat_with_new_key(env, context, store, backup):
             return True
+    if not unreadable and await _start_chain(env, context):
+        return True
     if _store(context) in unreadable:
         return False
     parent = context.cluster.metadata.labels.get(PARENT_LABEL) if context.cluster is not None else None
@@ -84,6 +88,25 @@ async def ensure(env: Env, context: BackupContext) -> bool:
         return False
     name = f"{context.name}-base-{series}-{number}"
     return await _create(env, context, backup_manifest(context, name, method, attempt=f"{series}-{number}"))
+
+
+async def _start_chain(env: Env, context: BackupContext) -> bool:
+    """Create the Backup that a SQLite cluster's changed pages follow, once for each time that they lack one."""
+    if (location := pages_location(context)) is None or context.open:
+        return False
+    shipping = condition_of(context.cluster_object, "Shipping")
+    since = parse_time(shipping.get("lastTransitionTime")) if shipping.get("reason") == WAITING_FOR_BACKUP else None
+    for backup in context.own:
+        is_recent = since is None or (status_time(backup, "finishedAt") or since) >= since
+        is_there = _store_of(context, backup) == location.store.name and status_of(backup).get("startsChain")
+        if is_recent and is_there and is_good_backup(backup):
+            return False
+    series = _series(context, f"pages/{location.store.name}/{since}")
+    if (number := next_attempt(_attempts(context, series), context.now)) is None:
+        return False
+    name = f"{context.name}-base-{series}-{number}"
+    manifest = backup_manifest(context, name, "logical", location.store.name, attempt=f"{series}-{number}")
+    return await _create(env, context, manifest)
 
 
 def _unreadable_backups(context: BackupContext) -> dict[str, Manifest]:

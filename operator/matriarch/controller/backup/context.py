@@ -235,6 +235,19 @@ def is_archive_location(context: BackupContext, location: StoreLocation | None) 
     return backup_store.address(archive) == backup_store.address(location)
 
 
+def pages_location(context: BackupContext) -> StoreLocation | None:
+    """Return where a SQLite cluster ships its changed pages, or None if it does not."""
+    settings = context.cluster.spec.backup if context.cluster is not None else None
+    if settings is None or not settings.ships_pages or settings.shipping_store is None:
+        return None
+    return cluster_store_location(context, settings.shipping_store.name)
+
+
+def is_pages_location(context: BackupContext, location: StoreLocation) -> bool:
+    pages = pages_location(context)
+    return pages is not None and backup_store.address(pages) == backup_store.address(location)
+
+
 def is_base(context: BackupContext, backup: Object) -> bool:
     """Return whether the cluster's current WAL archive can be replayed onto this complete Backup."""
     location = backup_store.location_of(Backup.model_validate(backup))

@@ -19,6 +19,7 @@ from matriarch.controller.backup.context import (
     cluster_store_location,
     creation_time,
     gather,
+    is_pages_location,
     prepare,
 )
 from matriarch.controller.backup.job import backup_job
@@ -254,6 +255,8 @@ def _begin(backup: Object, context: BackupContext, location: StoreLocation) -> M
     }
     if location.key is not None:
         chosen["keySecret"] = location.key.model_dump(by_alias=True, exclude_none=True)
+    if is_pages_location(context, location):
+        chosen["startsChain"] = True
     return chosen
 
 

@@ -19,7 +19,13 @@ from matriarch.api.cluster.status import StoreStatus
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup import store_changes, store_status
-from matriarch.controller.backup.context import BackupContext, cluster_store_location, is_archive_location, prepare
+from matriarch.controller.backup.context import (
+    BackupContext,
+    cluster_store_location,
+    is_archive_location,
+    is_pages_location,
+    prepare,
+)
 from matriarch.controller.backup.restorability import record_inspection, record_missing_keys
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.backup.store_status import ACCEPT
@@ -32,6 +38,7 @@ from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import parse_time, rfc3339, status_of
 from matriarch.jobs import spec as job_spec
+from matriarch.jobs.litestream import DEFAULT_RECOVERY_WINDOW_DAYS
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
 
@@ -249,10 +256,13 @@ def _entry(context: BackupContext, location: StoreLocation) -> StoreStatus | Non
 
 
 def window_of(context: BackupContext, location: StoreLocation) -> int | None:
-    """Return the recovery window in days if this location holds, or once held, the cluster's WAL archive.
+    """Return the recovery window in days if this location holds SQLite's changed pages, or ever held the WAL archive.
 
     When the archive moves, the data needed for recovery targets within the window stays in the old location.
     """
+    settings = context.cluster.spec.backup if context.cluster is not None else None
+    if settings is not None and settings.shipping is not None and is_pages_location(context, location):
+        return settings.shipping.recovery_window_days or DEFAULT_RECOVERY_WINDOW_DAYS
     desired = context.archive
     entry = _entry(context, location)
     had_archive = entry is not None and entry.wal is not None

@@ -74,7 +74,7 @@ class RestoreJobs:
                 written=source_wal_of(restore),
             )
         else:
-            shipped = litestream_restore.target(restore, source.shipped_until) if source.shipped else None
+            shipped = litestream_restore.target(restore, source) if source.shipped else None
             task = VerifyTask(backup=source.backup, method="logical", shipped=shipped)
         template = self.template(task)
         as_new = _with_new_cluster_settings(template, restore, source)
@@ -96,7 +96,7 @@ class RestoreJobs:
             databases=(spec.database,) if spec.database else (),
             renamed={"postgres": into} if (into := spec.target.postgres_tables_into) else None,
             manifest_sha256=(status.checked or CheckedBackup()).manifest_sha256 or source.manifest_sha256,
-            shipped=litestream_restore.verified_target(self.restore) if source.shipped else None,
+            shipped=litestream_restore.verified_target(self.restore, source) if source.shipped else None,
         )
         return self.template(task, ServerSpec(hosts=(self.primary,), user="postgres", prefer="primary"))
 

@@ -93,7 +93,7 @@ async def _tables_task(env: Env, restore: Restore, context: BackupContext, sourc
         manifest_sha256=(status.checked or CheckedBackup()).manifest_sha256 or source.manifest_sha256,
     )
     if context.is_sqlite:
-        return replace(task, shipped=litestream_restore.verified_target(restore) if source.shipped else None)
+        return replace(task, shipped=litestream_restore.verified_target(restore, source) if source.shipped else None)
     pods = await physical.read_pods(env, context, context.cluster.status.primary or "", ask=True)
     return replace(
         task,

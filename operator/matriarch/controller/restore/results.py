@@ -75,7 +75,9 @@ def recovery_fields(restore: Restore, report: result.RecoverResult) -> RestoreSt
 def _shipped_fields(restore: Restore, task: str, shipped: ShippedResult) -> RestoreStatus:
     reached = rfc3339(datetime.fromisoformat(shipped.time))
     if task == "verify":
-        checked = CheckedBackup(taken_at=reached, size_bytes=shipped.size, folder=shipped.folder or None)
+        checked = CheckedBackup(
+            taken_at=reached, size_bytes=shipped.size, folder=shipped.folder or None, shipped_state=shipped.state
+        )
         return RestoreStatus(location=shipped.location, checked=checked)
     target = restore.spec.recovery_target
     target_time = target.time if target is not None else None

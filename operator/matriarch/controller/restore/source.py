@@ -31,6 +31,7 @@ from matriarch.decide.restore import refusals
 from matriarch.decide.restore.facts import RestoreStep, StepState
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
+from matriarch.jobs.litestream import ShippingMethod
 from matriarch.kube.client import Object
 from matriarch.kube.listing import backups_of
 from matriarch.postgres.lsn import parse_lsn
@@ -66,6 +67,7 @@ class RestoreSourceState:
     files: int = 0
     shipped: bool = False
     """Whether a SQLite database is restored from its shipped changes. A Backup then only identifies the cluster."""
+    shipping_method: ShippingMethod = "litestream"
     ships: str | None = None
     """The name of the cluster that still ships to `place`."""
     shipped_until: str | None = None
@@ -100,7 +102,8 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
         place=with_archive_keys(place, cluster),
         cluster=cluster,
         backup=store.backup_id or "latest",
-        shipped=store.method == "litestream",
+        shipped=store.method in ("litestream", "pages"),
+        shipping_method="pages" if store.method == "pages" else "litestream",
         physical=store.method == "physical" or (store.method is None and restore.spec.recovery_target is not None),
         identity=repository_spec.ClusterIdentity(
             namespace=(match["namespace"] if match else None) or namespace,
@@ -346,8 +349,30 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
     # The cluster may ship to another store than the Backup's. A new cluster of the same name has another identifier.
     identifier = status.system_identifier or ""
     live = shipping_location(source, identifier) if source and source.status.system_identifier == identifier else None
-    location = live or replace(location, key=None)
-    return replace(state, verdict=None, shipped=True, ships=live.cluster if live else None, place=location, size=0)
+    state = replace(state, verdict=None, shipped=True, size=0, ships=live.cluster if live else None)
+    if live is not None:
+        ships_pages = source is not None and source.spec.backup is not None and source.spec.backup.ships_pages
+        pages = live if ships_pages else None
+    else:
+        pages = await _last_pages_location(backup, source, env)
+    if pages is None:
+        return replace(state, place=live or replace(location, key=None))
+    # Changes from before a new key need the key of a Backup of that time.
+    if pages.key is not None and location.key is not None and location.key != pages.key:
+        pages = replace(pages, earlier=(location.key,))
+    return replace(state, shipping_method="pages", place=pages)
+
+
+async def _last_pages_location(backup: Backup, cluster: DatabaseCluster | None, env: Env) -> StoreLocation | None:
+    """Return where the Backup's database last shipped its changed pages. Only its Backups still know that."""
+    bases = [
+        other
+        for other in await backups_of(env.kube, backup.metadata.namespace, backup.spec.cluster)
+        if status_of(other).get("startsChain")
+        and status_of(other).get("folder") == backup.status.folder
+        and _is_candidate(other)
+    ]
+    return await locate(env.kube, Backup.model_validate(_last_finished(bases)), cluster) if bases else None
 
 
 def archive_elsewhere(

@@ -12,7 +12,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.common.units import quantity
 from matriarch.controller.backup import store
-from matriarch.controller.backup.context import BackupContext, is_archive_location, is_base
+from matriarch.controller.backup.context import BackupContext, is_archive_location, is_base, is_pages_location
 from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
@@ -86,7 +86,7 @@ def _task(drill: Drill, context: BackupContext, backup: Backup, location: StoreL
         method="physical" if physical else "logical",
         folder=FOLDER,
         manifest_sha256=backup.status.manifest_sha256,
-        archive=archive,
+        archive=archive or is_pages_location(context, location),
         archived_to=_archived_to(context) if archive and is_archive_location(context, location) else None,
         queries=tuple(
             DrillQuery(

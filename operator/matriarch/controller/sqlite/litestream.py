@@ -6,6 +6,7 @@ import json
 from dataclasses import dataclass
 from datetime import timedelta
 
+from matriarch.api.cluster.defaults import backup_key
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.jsonclass import encode
 from matriarch.controller.backup import store
@@ -21,6 +22,7 @@ from matriarch.resources import sqlite
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.jobs.job import labels
 from matriarch.resources.litestream import SidecarSettings
+from matriarch.resources.store_secrets import KEY_FILE, identity_labels, key_files
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,10 +40,11 @@ def shipping_location(cluster: DatabaseCluster, identifier: str) -> StoreLocatio
     """Return the cluster's folder in the store that it ships to, or None if it does not ship."""
     settings = cluster.spec.backup
     chosen = settings.shipping_store if settings is not None else None
-    if chosen is None:
+    if settings is None or chosen is None:
         return None
     folder = store.folder(cluster.metadata.namespace, cluster.name, identifier)
-    return StoreLocation(store=chosen, folder=folder, key=None, cluster=cluster.name)
+    key = backup_key(cluster.name, settings, chosen) if settings.ships_pages else None
+    return StoreLocation(store=chosen, folder=folder, key=key, cluster=cluster.name)
 
 
 async def gather_shipping(
@@ -56,24 +59,28 @@ async def gather_shipping(
     claim = store.desired_claim(location, blueprint.namespace, labels(blueprint.name, "store"))
     unmet = [need for need in needs if claim is None or need.kind != claim["kind"]]
     obstacle = check_dependencies(unmet)
-    if awaits_restore:  # Litestream would add its tables to the file that the Restore expects to be empty
+    if awaits_restore:  # The file is still empty, and the Restore would refuse it with Litestream's tables.
         obstacle = Verdict.working("Restoring", "Shipping starts when the Restore has finished.")
     spec = ShippingSpec(
         database=sqlite.DATABASE_PATH,
         store=store.spec(location),
         sync_interval_milliseconds=blueprint.defaults.sync_interval_milliseconds,
         recovery_window_days=settings.shipping.recovery_window_days or DEFAULT_RECOVERY_WINDOW_DAYS,
+        key=KEY_FILE if location.key is not None else None,
     )
     sidecar = SidecarSettings(
-        litestream_image=env.settings.litestream_image,
+        litestream_image=None if settings.ships_pages else env.settings.litestream_image,
         spec=json.dumps(encode(spec), sort_keys=True),
         store_files=await store.match_spelling(env.kube, blueprint.namespace, store.store_files(location)),
         claim=store.claim(location),
+        key_files=key_files(location.key) if location.key is not None else (),
+        labels=identity_labels(location.store),
     )
     return ShippingView(
         facts=ShippingFacts(
             store=location.store.name,
             interval=timedelta(milliseconds=spec.sync_interval_milliseconds),
+            encrypted=location.key is not None,
             obstacle=obstacle,
             state=(report.shipping if report is not None else None) or ShippingState(),
         ),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import datetime
 
 from matriarch.api.restore import Restore
@@ -28,13 +29,15 @@ async def ask_source(env: Env, restore: Restore, source: RestoreSourceState) -> 
     return shipping.facts.state.shipped_until, verdict
 
 
-def target(restore: Restore, shipped_until: str | None) -> ShippedTarget:
-    return ShippedTarget(time=_time(restore), shipped_until=shipped_until)
+def target(restore: Restore, source: RestoreSourceState) -> ShippedTarget:
+    return ShippedTarget(time=_time(restore), shipped_until=source.shipped_until, method=source.shipping_method)
 
 
-def verified_target(restore: Restore) -> ShippedTarget:
+def verified_target(restore: Restore, source: RestoreSourceState) -> ShippedTarget:
     """Return the target for the restore step. The verify step has shown that the store covers it."""
-    return target(restore, _time(restore))
+    checked = restore.status.checked
+    verified = checked.shipped_state if checked is not None else None
+    return replace(target(restore, source), shipped_until=_time(restore), verified=verified)
 
 
 def _time(restore: Restore) -> str | None:

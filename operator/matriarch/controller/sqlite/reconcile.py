@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 
 from matriarch.common.pod_namespace import namespace_variables
 from matriarch.controller import restored_objects
+from matriarch.controller.backup import context as backup_context
 from matriarch.controller.backup import health
 from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_subset
 from matriarch.controller.cluster.objects.metadata import sync_metadata
@@ -36,6 +38,8 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
     if waiting := restored_objects.await_restored_pods(view.existing.values(), env):
         await refuse(resource, waiting, env)
         return restored_objects.POLL
+    if await _create_shipping_key(view, env):
+        view = await gather(resource, env)
     health.wake(env, resource)
     blueprint = view.blueprint
     begins_to_stop = view.facts.hibernates and all(c.type != "Hibernated" for c in blueprint.cluster.status.conditions)
@@ -45,6 +49,17 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
     view = replace(view, facts=replace(view.facts, hibernate=False))
     plan = plan_cluster(view.facts)
     return await _execute_plan(replace(plan, verdict=hibernation.postpone(plan.verdict, str(holder))), view, env)
+
+
+async def _create_shipping_key(view: SqliteView, env: Env) -> bool:
+    """Generate a missing key before the first Backup would, so that the first Pod already has its sidecar."""
+    shipping = view.shipping
+    if shipping is None or shipping.place.key is None or shipping.sidecar is not None or view.facts.pod is not None:
+        return False
+    context = await backup_context.gather(view.blueprint.namespace, view.blueprint.name, env)
+    with contextlib.suppress(Forbidden, Invalid, WebhookUnavailable):  # The condition Shipping names the Secret.
+        await backup_context.ensure_key(env, context, shipping.place)
+    return True
 
 
 async def _execute_plan(plan: SqlitePlan, view: SqliteView, env: Env) -> float:
@@ -87,8 +102,8 @@ async def _execute(plan: SqlitePlan, view: SqliteView, env: Env) -> Verdict:
         node = await node_of_source(env, view.restore) if view.restore is not None else None
         pod = sqlite_objects.pod(blueprint, create_database=not facts.established, prefer_node=node, sidecar=sidecar)
         for container in pod["spec"]["containers"]:
-            if container["name"] == litestream.CONTAINER:
-                container["env"] += namespace_variables(blueprint.namespace)
+            if container["name"] in (litestream.CONTAINER, sqlite_objects.PAGES_CONTAINER):
+                container["env"] = container.get("env", []) + namespace_variables(blueprint.namespace)
         await env.kube.create(pod)
     if plan.delete_pod and facts.pod is not None:
         await env.kube.delete("Pod", blueprint.namespace, facts.instance, uid=facts.pod.uid)

@@ -99,7 +99,7 @@ def _file(view: SqliteView) -> Object:
             {
                 "store": shipping.facts.store,
                 "location": address(shipping.place),
-                "encrypted": False,
+                "encrypted": shipping.facts.encrypted,
                 "recoveryWindowDays": shipping.recovery_window_days,
                 "shippedUntil": rfc3339(until),
             }

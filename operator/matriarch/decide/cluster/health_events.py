@@ -80,7 +80,7 @@ def _has_degraded(old: StoredCondition, new: StoredCondition) -> bool:
 def _is_bad(condition: StoredCondition) -> bool:
     if not condition or condition["reason"] in _REQUESTED:
         return False
-    if (condition["type"], condition["reason"]) == ("Shipping", "Starting"):
+    if condition["type"] == "Shipping" and condition["reason"] in ("Starting", "WaitingForBackup"):
         return False
     return bool(condition["status"] == _BAD_STATUS[condition["type"]])
 

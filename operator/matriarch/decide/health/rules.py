@@ -89,6 +89,7 @@ _SEVERITY_BY_REASON: Mapping[tuple[str, str], Severity] = {
     ("Shipping", "Starting"): "warning",
     ("Shipping", "HostedDatabase"): "warning",
     ("Shipping", "ArchivedElsewhere"): "info",
+    ("Shipping", "WaitingForBackup"): "warning",
     ("Restorable", "DrillOverdue"): "warning",
     ("Restorable", "DrillNotCompleted"): "warning",
     ("MigrationsApplied", "MigrationMissing"): "warning",

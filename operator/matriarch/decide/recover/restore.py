@@ -63,7 +63,7 @@ def _from_file(request: Request) -> dict[str, Any]:
     spec = {key: value for key, value in (request.restore_spec or {}).items() if key != "inPlace"}
     if request.before is not None:
         spec["recoveryTarget"] = _recovery_target(request.before)
-    elif spec["source"]["store"].get("method") in ("physical", "litestream"):
+    elif spec["source"]["store"].get("method") in ("physical", "pages", "litestream"):
         spec.setdefault("recoveryTarget", _recovery_target(None))
     return spec
 

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
+from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.decide.conditions import Condition
 from matriarch.decide.verdict import Verdict
 
 CONDITION = "Shipping"
+WAITING_FOR_BACKUP = "WaitingForBackup"
 _GRACE = timedelta(minutes=1)  # for uploads, and for the pause during an in-place restore
 
 
@@ -18,6 +20,8 @@ class ShippingState:
 
     shipped_until: str | None = None  # RFC 3339; every commit before this time is in the store
     error: str | None = None  # why the latest attempt failed
+    needs_backup: bool = field(default=False, metadata=LEFT_OUT)  # changed pages have no backup to follow
+    scan_interval_seconds: int = field(default=0, metadata=LEFT_OUT)  # longer than the spec's for a large file
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,6 +30,7 @@ class ShippingFacts:
 
     store: str
     interval: timedelta
+    encrypted: bool = False
     obstacle: Verdict | None = None
     """Why the Pod runs without the sidecar, such as a missing Secret."""
     state: ShippingState = ShippingState()
@@ -36,36 +41,38 @@ class ShippingFacts:
 
     @property
     def is_starting(self) -> bool:
-        return self.obstacle is None and self.state == ShippingState()
+        return self.obstacle is None and self.state.shipped_until is None and self.state.error is None
 
     @property
     def longest_delay(self) -> timedelta:
-        return 2 * self.interval + _GRACE
+        return 2 * max(self.interval, timedelta(seconds=self.state.scan_interval_seconds)) + _GRACE
 
 
 def shipping_condition(facts: ShippingFacts | None, now: datetime) -> Condition:
     """Return the condition `Shipping`. `facts` is None if shipping is not enabled."""
     if facts is None:
-        message = (
-            "Only backups protect this database. Continuous shipping is opt-in, because Litestream cannot encrypt "
-            "what it ships; see spec.backup.shipping."
-        )
+        message = "Only backups protect this database. To lose less, set spec.backup.shipping.method to pages."
         return Condition(CONDITION, "False", "NotEnabled", message)
     if facts.obstacle is not None:
         return Condition(CONDITION, "False", facts.obstacle.reason, facts.obstacle.message)
     if facts.state.error is not None:
         message = f"Shipping to store {facts.store} fails, and is retried. {facts.state.error}"
         return Condition(CONDITION, "False", "ShippingFailed", message)
+    if facts.state.needs_backup:
+        message = f"Changes are shipped once store {facts.store} has a good Backup with its present key."
+        return Condition(CONDITION, "False", WAITING_FOR_BACKUP, message)
     if facts.shipped_until is None:
         return Condition(CONDITION, "False", "Starting", f"The database is being shipped to store {facts.store}.")
     if now - facts.shipped_until > facts.longest_delay:
         message = (
             f"Nothing has reached store {facts.store} since {facts.state.shipped_until}. Check the store, and the log "
-            "of the litestream container."
+            "of the Pod's second container."
         )
         return Condition(CONDITION, "False", "ShippingDelayed", message)
-    message = f"Changes are shipped to store {facts.store} every {facts.interval.total_seconds():g} s, not encrypted."
-    return Condition(CONDITION, "True", "ShippingUnencrypted", message)
+    message = f"Changes are shipped to store {facts.store} every {facts.interval.total_seconds():g} s"
+    if facts.encrypted:
+        return Condition(CONDITION, "True", "ShippingEncrypted", f"{message}, or less often for a large file.")
+    return Condition(CONDITION, "True", "ShippingUnencrypted", f"{message}, not encrypted.")
 
 
 def wait_for_shipping(facts: ShippingFacts, target: datetime, created: datetime, now: datetime) -> Verdict | None:

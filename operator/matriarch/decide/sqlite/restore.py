@@ -30,7 +30,7 @@ def unsupported_field(spec: Manifest) -> str:
         "tables.storage": "storage" in spec.get("tables", {}),
         **{f"recoveryTarget.{field}": field in target for field in ("lsn", "xid", "name")},
         "recoveryTarget.to: immediate": target.get("to") == "immediate",
-        "recoveryTarget without source.store.method: litestream": target and store and "method" not in store,
+        "recoveryTarget without source.store.method: pages or litestream": target and store and "method" not in store,
         "source.store.method: physical": store.get("method") == "physical",
         **{f"target.overrides.{field}": field in overrides for field in ("instances", "parameters", "bootstrap")},
     }

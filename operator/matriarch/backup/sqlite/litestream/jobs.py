@@ -35,7 +35,8 @@ def verify(job: Job, task: VerifyTask) -> Result:
 def restore(job: Job, task: RestoreTask, path: Path) -> tuple[ShippedResult, Path | None]:
     """Replace the database at `path`, and return where the old one was kept. The caller holds the maintenance lock.
 
-    The point is chosen again, because Litestream may have merged files since the verify step.
+    The point is chosen again, because Litestream may have merged files since the verify step. An earlier one than
+    that step reached is refused.
     """
     assert task.shipped is not None
     check_target(path, task)
@@ -59,6 +60,12 @@ def restore_file(job: Job, target: ShippedTarget, output: Path, folder: str) -> 
     time = datetime.fromisoformat(target.time) if target.time else None
     until = datetime.fromisoformat(target.shipped_until) if target.shipped_until else None
     point = shipped.find_point(time, until)
+    if target.verified is not None and point.transaction < int(target.verified):
+        raise Refused(
+            "Litestream has merged its files since the recovery target was checked, and now reaches only "
+            f"{timestamp(point.time)}. Nothing was changed. To accept that time, create a new Restore.",
+            reason=Reason.TARGET_NOT_REACHED,
+        )
     job.tracker.step("Restoring")
     rows_by_table = shipped.restore(point, output)
     counts = [rows for name, rows in rows_by_table.items() if not name.startswith("_litestream_")]
@@ -69,6 +76,7 @@ def restore_file(job: Job, target: ShippedTarget, output: Path, folder: str) -> 
         rows=sum(counts),
         folder=folder or None,
         location="/".join(filter(None, (job.store.address, folder, FOLDER))),
+        state=str(point.transaction),
     )
 
 

@@ -25,8 +25,9 @@ from pathlib import Path
 
 from matriarch.backup.sqlite.litestream import config
 from matriarch.backup.sqlite.litestream.pause import is_pause_requested, permission_to_ship
+from matriarch.backup.sqlite.shipping_state import MAX_ERROR_LENGTH, read_state, write_state
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.jsonclass import decode, encode
+from matriarch.common.jsonclass import decode
 from matriarch.common.logs import configure_logging
 from matriarch.decide.sqlite.litestream import ShippingState
 from matriarch.jobs.litestream import PROGRAM, RUN_FOLDER, SPEC_VARIABLE, ShippingSpec
@@ -35,12 +36,10 @@ from matriarch.sql.sqlite.database import open_database
 
 log = logging.getLogger(__name__)
 
-_MAX_ERROR_LENGTH = 500  # characters
 POLL_SECONDS = 0.25
 RETRY_SECONDS = 2.0
 SYNC_TIMEOUT = 3600  # seconds; the first sync uploads the whole database
 HEARTBEAT_SECONDS = 3600.0
-STATE_FILE = "state.json"
 _TABLES_DROPPED = "no such table: _litestream"  # as by a schema reset; Litestream creates them only when it starts
 
 
@@ -116,7 +115,7 @@ class Sidecar:
                 delay = min(interval, RETRY_SECONDS)
                 continue
             with self._reporting:
-                self._write_state(ShippingState(shipped_until=timestamp(started)))
+                write_state(self._folder, ShippingState(shipped_until=timestamp(started)))
             self._write_heartbeat()
             delay = max(0.0, interval - (datetime.now(UTC) - started).total_seconds())
 
@@ -138,20 +137,7 @@ class Sidecar:
             state = read_state(self._folder)
             if state.error is None:
                 log.error("shipping failed: %s", message)
-            self._write_state(replace(state, error=message[:_MAX_ERROR_LENGTH]))
-
-    def _write_state(self, state: ShippingState) -> None:
-        partial = self._folder / f"{STATE_FILE}.partial"
-        partial.write_text(json.dumps(encode(state)))
-        partial.replace(self._folder / STATE_FILE)
-
-
-def read_state(folder: Path) -> ShippingState:
-    """Return the state that the sidecar last wrote to its folder."""
-    try:
-        return decode(ShippingState, json.loads((folder / STATE_FILE).read_text()))
-    except FileNotFoundError:
-        return ShippingState()
+            write_state(self._folder, replace(state, error=message[:MAX_ERROR_LENGTH]))
 
 
 def request_sync(control_socket: Path, database: Path) -> None:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from itertools import islice
 
 from matriarch.common.errors import Refused
+from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.emptied import RowCount
+from matriarch.decide.backup.emptied import RowCount, find_emptyings
 from matriarch.decide.sqlite.pages import Base, ChangeSet, State, choose_state, format_time, last_reachable
 from matriarch.repository import catalog, failed_checks, names, page_chains
 from matriarch.repository.history import Located
@@ -19,6 +20,7 @@ from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.stores.base import Store
 
 _MAX_BACKUPS = 4 * NEIGHBORS  # of all stores together
+_COMPARED_BACKUPS = 1000  # for an emptied database
 _BASES_WITH_CHAINS = 2  # of each store: a chain goes on for a moment after the next backup has begun
 
 
@@ -94,6 +96,30 @@ def restorable_until(store: Store, newest_first: Iterable[Manifest]) -> datetime
         if times and is_good_base(store, manifest):
             return max(times)
     return None
+
+
+def refuse_emptied_state(state: StoredState, backups: Iterable[Manifest], options: str) -> None:
+    """Apply the rule for a database that suddenly is empty. Only the user knows whether the rows were lost."""
+    of_changes = state.row_counts()
+    of_backups = [
+        count
+        for manifest in islice(backups, _COMPARED_BACKUPS)
+        if (count := manifest.row_count) is not None and count.finished < state.time
+    ]
+    of_all = sorted([*of_changes, *of_backups], key=lambda count: count.finished, reverse=True)
+    # The first list finds the exact step. The second finds a loss that took several scans.
+    for counts in (of_all, [of_changes[0], *of_backups]):
+        if (with_data := _last_with_data(counts)) is not None:
+            raise Refused(
+                f"The database has become empty: {state.description} has {counted(of_changes[0].rows, 'row')}, and "
+                f"{with_data.backup} has {counted(with_data.rows, 'row')}. Choose one with {options}.",
+                reason=Reason.BACKUP_AMBIGUOUS,
+            )
+
+
+def _last_with_data(newest_first: Sequence[RowCount]) -> RowCount | None:
+    current = [emptying for emptying in find_emptyings(newest_first) if emptying.is_current]
+    return current[-1].last_with_data if current else None
 
 
 def _read_bases(newest_first: Iterable[Located], target: datetime | None) -> list[tuple[Base, Located]]:

@@ -6,7 +6,7 @@ from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.sqlite import identity, in_use
-from matriarch.backup.sqlite.pages.states import StoredState
+from matriarch.backup.sqlite.pages.states import StoredState, refuse_emptied_state
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
@@ -124,7 +124,7 @@ def _choose(
         access.check_before_restore(opened.manifest)
         return opened, None
     backups = (manifest for _, manifest in sqlite_states.own_history(access))
-    sqlite_states.refuse_emptied_state(state, backups, "--target-time or --backup")
+    refuse_emptied_state(state, backups, "--target-time or --backup")
     return sqlite_states.open_base(access, state, allow_unencrypted=allow_unencrypted), state
 
 

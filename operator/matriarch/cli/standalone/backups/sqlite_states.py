@@ -11,14 +11,10 @@ from matriarch.backup.sqlite.pages.states import StoredState, find_state
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.errors import Refused
-from matriarch.common.plural import counted
-from matriarch.common.reasons import Reason
-from matriarch.decide.backup.emptied import RowCount, find_emptyings
 from matriarch.decide.sqlite.pages import Chain, format_time
 from matriarch.repository import page_chains
-from matriarch.repository.emptied import SEARCHED_BACKUPS
 from matriarch.repository.history import History, Located
-from matriarch.repository.manifest import Manifest, OpenedManifest
+from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.stores.base import Store
@@ -57,30 +53,6 @@ def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) 
 
 def open_base(access: StoreAccess, state: StoredState, *, allow_unencrypted: bool) -> OpenedManifest:
     return find_trusted(state.store, state.manifest.body.name, access.keys, allow_unencrypted)
-
-
-def refuse_emptied_state(state: StoredState, backups: Iterable[Manifest], options: str) -> None:
-    """Apply the rule for a database that suddenly is empty. Only the user knows whether the rows were lost."""
-    of_changes = state.row_counts()
-    of_backups = [
-        count
-        for manifest in itertools.islice(backups, SEARCHED_BACKUPS)
-        if (count := manifest.row_count) is not None and count.finished < state.time
-    ]
-    of_all = sorted([*of_changes, *of_backups], key=lambda count: count.finished, reverse=True)
-    # The first list finds the exact step. The second finds a loss that took several scans.
-    for counts in (of_all, [of_changes[0], *of_backups]):
-        if (with_data := _last_with_data(counts)) is not None:
-            raise Refused(
-                f"The database has become empty: {state.description} has {counted(of_changes[0].rows, 'row')}, and "
-                f"{with_data.backup} has {counted(with_data.rows, 'row')}. Choose one with {options}.",
-                reason=Reason.BACKUP_AMBIGUOUS,
-            )
-
-
-def _last_with_data(newest_first: Sequence[RowCount]) -> RowCount | None:
-    current = [emptying for emptying in find_emptyings(newest_first) if emptying.is_current]
-    return current[-1].last_with_data if current else None
 
 
 def show_chains(access: StoreAccess, store: Store, *, as_json: bool) -> None:

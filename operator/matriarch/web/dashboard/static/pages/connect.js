@@ -62,6 +62,7 @@ function sqliteApplication({ name }, connection) {
   const template = `metadata:
   labels: {matriarch.dev/sqlite: ${name}}
 spec:
+  securityContext: {fsGroup: 999, fsGroupChangePolicy: OnRootMismatch}
   affinity:
     podAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
