@@ -13,6 +13,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import subprocess
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -94,19 +95,21 @@ class Wagtail:
 
     def manage(self, *arguments: str) -> str:
         """Run a Django management command and return its output."""
+        return run(*self._django(), *arguments, env=self._environment(), cwd=SITE)
+
+    def start(self, code: str) -> subprocess.Popen[bytes]:
+        """Start a process that runs Python code in the site."""
+        return subprocess.Popen([*self._django(), "shell", "-v", "0", "-c", code], env=self._environment(), cwd=SITE)
+
+    def _django(self) -> list[str]:
+        return [str(cached_environment("applications/wagtail", self.requirements) / "python"), "-m", "django"]
+
+    def _environment(self) -> dict[str, str]:
         file = sqlite_file(self.url)
-        environment = os.environ | {
+        return os.environ | {
             "DATABASE_URL": f"file:{file.absolute()}" if file else self.url,  # Django runs in another directory.
             "DJANGO_SETTINGS_MODULE": "journal.settings",
             "MEDIA_ROOT": str(Path(self.media).absolute()),
             "PYTHONPATH": str(SITE),
             "PYTHONDONTWRITEBYTECODE": "",
         }
-        return run(
-            cached_environment("applications/wagtail", self.requirements) / "python",
-            "-m",
-            "django",
-            *arguments,
-            env=environment,
-            cwd=SITE,
-        )

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import matriarch
+from dev.clients.kubectl import wait
 from matriarch.backup.sqlite.backup import BackupRequest, backup
 from matriarch.backup.sqlite.restore import RestoreRequest, restore
 from matriarch.jobs.result import RestoreResult
@@ -141,3 +142,25 @@ def exercise_every_command(project: Project) -> None:
     assert "[LastGoodBackup]" in project.run("delete-backup", "latest", "--yes").stderr
     assert [b["id"] for b in project.json("backups")["backups"]] == [backups[2]["id"]]
     assert list(project.temporary.iterdir()) == []
+
+
+def exercise_continuous_backup(project: Project) -> None:
+    """After `exercise_every_command`: store changes, some in several parts, restore them, and let them expire."""
+    url = "file:dev.db"
+    options = ["--url", url, "--port", "0", "--key-file", str(project.key_file), *project.store_options]
+    command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--continuous", *options]
+    variables = project.environment | {"BACKUP_SCHEDULE": "off", "XDG_STATE_HOME": str(project.folder / "state")}
+    base = project.json("backup", "--url", url)
+    execute(project.database, "UPDATE ballast SET b = randomblob(12000000)")
+    with subprocess.Popen(command, cwd=project.folder, env=variables) as serve:
+        try:
+            wait("the chain", lambda: project.run("verify", "--recovery").returncode == 0, timeout=120)
+            execute(project.database, "PRAGMA busy_timeout = 30000; INSERT INTO note (body) VALUES ('last')")
+        finally:
+            serve.terminate()  # It stores the last commit first.
+    project.json("restore", "--to", "file:newest.db")
+    for sql in ("SELECT body FROM note", "SELECT b FROM ballast"):
+        assert query(project.folder / "newest.db", sql) == query(project.database, sql)
+    project.json("backup", "--url", url)
+    assert base["name"] in project.json("expire", "--keep-count", "1")["deleted"]
+    assert "chains" not in project.json("verify")

@@ -73,6 +73,42 @@ def test_mistake_is_undone_and_protection_continues(served):
     assert len(project.json("backups")["backups"]) == 1
 
 
+def test_recovery_point_and_failure_are_stated_with_and_without_serve(served):
+    project = served
+    project.environment |= {"BACKUP_CONTINUOUS": "true", "BACKUP_SCHEDULE": "off", "BACKUP_STORE": "backups"}
+    project.environment |= {"DATABASE_URL": URL, "BACKUP_ENCRYPTION_KEY": KEY, "XDG_STATE_HOME": str(project.temporary)}
+    project.store_options = []
+
+    def status():
+        return json.loads(project.run("status", "-o", "json", key=False).stdout)["assessment"]
+
+    def shipping_problems(assessment):
+        return [problem["reason"] for problem in assessment["problems"] if problem["type"] == "Shipping"]
+
+    def covers(assessment, time):
+        until = assessment["recoverableUntil"]
+        return until is not None and datetime.fromisoformat(until) > datetime.fromisoformat(time)
+
+    assert project.run("backup", key=False).returncode == 0
+    assert shipping_problems(status()) == ["NotArchiving"]
+    with serving(project.folder, URL, "--continuous", **EVERY_SECOND) as server:
+
+        def route():
+            return server.get("/api/database/overview")["assessment"]
+
+        wait("the chain", lambda: stored(project.folder), timeout=60, show=server.log.read_text)
+        written = write_and_wait(project, server, INSERT)
+        wait("the recovery point", lambda: covers(route(), written), timeout=60, show=server.log.read_text)
+        (project.folder / "backups").rename(project.folder / "unmounted")
+        execute(project.database, f"PRAGMA busy_timeout = 30000; {INSERT}")
+        wait("the failure", lambda: shipping_problems(route()), timeout=60, show=server.log.read_text)
+        assert not covers(route(), datetime.now(UTC).isoformat())
+        (project.folder / "unmounted").rename(project.folder / "backups")
+        wait("the recovery", lambda: not shipping_problems(route()), timeout=60, show=server.log.read_text)
+    assessment = status()
+    assert (covers(assessment, written), shipping_problems(assessment)) == (True, [])
+
+
 def test_second_serve_waits_for_the_first(served, tmp_path_factory):
     project = served
     other = tmp_path_factory.mktemp("other")

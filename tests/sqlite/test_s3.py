@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dev.servers import s3
-from tests.sqlite.support import Project, exercise_every_command
+from tests.sqlite.support import Project, exercise_continuous_backup, exercise_every_command
 
 
 def test_every_command(project: Project) -> None:
@@ -17,3 +17,4 @@ def test_every_command(project: Project) -> None:
             "AWS_EC2_METADATA_DISABLED": "true",
         }
         exercise_every_command(project)
+        exercise_continuous_backup(project)

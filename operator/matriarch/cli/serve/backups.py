@@ -297,6 +297,8 @@ class Backups:
 
 def _later_writes(contents: StoreContents, restored: Manifest) -> list[str]:
     until = contents.archived_until
+    if restored.body.sqlite is not None:  # Its restore includes them.
+        return []
     if until is None or until <= names.parse_timestamp(restored.body.started):
         return []
     command = f"matriarch restore --target-time {names.timestamp(until)}"

@@ -124,13 +124,13 @@ def backed_up_until(stores: Sequence[StoreContents]) -> datetime | None:
 
 
 def archive_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: datetime) -> Iterator[Condition]:
-    """Judge a WAL archive that another process keeps. That advances even while the database is idle."""
+    """Judge a continuous backup that another process keeps. That advances even while the database is idle."""
     allowed = max(_MAX_ARCHIVE_AGE, timedelta(seconds=3 * policy.sync_interval))
     for contents in stores:
         until = contents.archived_until
         if contents.readable and (until is None or now - until > allowed):
-            state = f"ends at {rfc3339(until)}" if until else "has no base backup yet"
-            yield Condition("Shipping", "False", "NotArchiving", f"Continuous backups are on, but the archive {state}.")
+            state = f"the stored changes end at {rfc3339(until)}" if until else "no changes are stored yet"
+            yield Condition("Shipping", "False", "NotArchiving", f"Continuous backups are on, but {state}.")
 
 
 def availability_condition(address: str, result: Probe | MatriarchError) -> Condition:

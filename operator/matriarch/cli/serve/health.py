@@ -82,7 +82,7 @@ class HealthReader:
                 found.append(Condition("Shipping", "False", state.failure.reason, state.failure.message))
             if until is not None and state.recovery_point is not None:
                 until = max(until, state.recovery_point)
-        elif policy.continuous and self.database.engine == "postgresql":
+        elif policy.continuous:
             found += conditions.archive_conditions(contents, policy, now)
 
         facts = HealthFacts(

@@ -11,6 +11,7 @@ from functools import cache
 
 from matriarch.backup.postgresql.continuous.window import restorable_until
 from matriarch.backup.postgresql.wal_archive.overview import restorable_now
+from matriarch.backup.sqlite.pages import states as sqlite_states
 from matriarch.cli.serve.settings import BackupPolicy, Settings
 from matriarch.cli.settings.stores import address
 from matriarch.cli.standalone.backups.own_backups import own_backups
@@ -53,7 +54,7 @@ class StoreContents:
     foreign: tuple[StoredBackup, ...] = ()
     """The backups of other databases. They are only listed, and restored by name."""
     archived_until: datetime | None = None
-    """The time up to which the WAL of a continuous backup can be restored."""
+    """The time up to which the WAL or the changed pages of a continuous backup can be restored."""
 
     @property
     def manifests(self) -> list[Manifest]:
@@ -153,7 +154,7 @@ class _FolderReader:
         try:
             own_ids = {manifest.body.id for manifest in listing.manifests if among(self._store, manifest)}
             inspected = self._inspect(listing, own_ids)
-            archived_until = self._archived_until(listing)
+            archived_until = self._archived_until([backup for backup in inspected if backup.id in own_ids], listing)
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
         backups = tuple(backup for backup in inspected if backup.id in own_ids)
@@ -165,11 +166,19 @@ class _FolderReader:
         problem = next(filter(None, problems), None)
         return StoreContents(backups, problem, has_key=has_key, foreign=foreign, archived_until=archived_until)
 
-    def _archived_until(self, listing: catalog.Catalog) -> datetime | None:
-        if not any(manifest.body.physical for manifest in listing.manifests):
+    def _archived_until(self, own: list[StoredBackup], listing: catalog.Catalog) -> datetime | None:
+        is_sqlite = any(backup.manifest.body.sqlite for backup in own)
+        if not is_sqlite and not any(manifest.body.physical for manifest in listing.manifests):
             return None
         if self._archived is None or time.monotonic() - self._archived[0] > ARCHIVE_MAX_AGE:
-            self._archived = (time.monotonic(), restorable_until(self._store, self._policy.archive_keys))
+            if is_sqlite:
+                readable = (
+                    backup.manifest for backup in own if backup.opens or backup.manifest.body.encryption is None
+                )
+                until = sqlite_states.restorable_until(self._store, readable)
+            else:
+                until = restorable_until(self._store, self._policy.archive_keys)
+            self._archived = (time.monotonic(), until)
         return self._archived[1]
 
     def _inspect(self, listing: catalog.Catalog, own_ids: set[str]) -> tuple[StoredBackup, ...]:
