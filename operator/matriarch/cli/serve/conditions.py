@@ -23,6 +23,7 @@ from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.objects import rfc3339
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.names import parse_timestamp
+from matriarch.repository.spec import StoreSpec
 from matriarch.web import models
 
 _MAX_ARCHIVE_AGE = timedelta(minutes=5)
@@ -110,6 +111,12 @@ def key_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: d
     if locked and any(contents.good for contents in stores):  # Otherwise, BackupHealthy reports it.
         message = f"The key was replaced, and does not open {counted(len(locked), 'earlier backup')}."
         yield Condition("BackupKeysPresent", "False", "EarlierKeyMissing", message)
+
+
+def offsite_conditions(stores: Sequence[StoreSpec]) -> Iterator[Condition]:
+    if stores and all(store.local is not None for store in stores):
+        message = "The backups would be lost with this machine, unless their directory is a network mount."
+        yield Condition("BackupsOffsite", "False", "OnlyLocal", message)
 
 
 def backed_up_until(stores: Sequence[StoreContents]) -> datetime | None:

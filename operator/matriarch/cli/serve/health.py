@@ -87,13 +87,13 @@ class HealthReader:
 
         facts = HealthFacts(
             now=now,
-            conditions=tuple(found),
+            conditions=(*found, *conditions.offsite_conditions(self.settings.stores)),
             nodes=probe.replication_nodes if probe else (),
             recoverable_until=until,
             is_continuous=policy.continuous or is_archived,
             restore_proved_at=parse_time(drill.passed_at),
         )
-        return LocalState(probe, facts.conditions, assess(facts), worst_store)
+        return LocalState(probe, tuple(found), assess(facts), worst_store)
 
     async def _probe(self) -> Probe | MatriarchError:
         try:

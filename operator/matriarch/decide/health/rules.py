@@ -71,6 +71,7 @@ RULES: Mapping[str, Rule] = {
     "InstancesSpread": Rule("replication", "info", "Spread the instances, one replica at a time."),
     "BackupKeySaved": Rule("backups", "info", "Save a copy of the key outside Kubernetes."),
     "BackupsEncrypted": Rule("backups", "info", "Turn encryption on, unless the store encrypts."),
+    "BackupsOffsite": Rule("backups", "info", "Add a bucket, as with BACKUP_S3_BUCKET."),
     "ReplacedDataKept": Rule("storage", "info", "Release the data when you no longer need it.", "True"),
 }
 _OTHER = Rule("database", "info", _AS_DESCRIBED)

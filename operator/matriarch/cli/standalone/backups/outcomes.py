@@ -58,7 +58,9 @@ def recording_drill(url: str | None, backup: str) -> Iterator[None]:
     except MatriarchError as error:
         if url is not None and getattr(error, "reason", "") != Reason.CANCELLED:
             # A drill also fails for lack of disk space or programs, which says nothing about the backup.
-            reason = error.reason if isinstance(error, Corrupt) else "DrillNotCompleted"
+            reason = getattr(error, "reason", "")
+            if not isinstance(error, Corrupt) and reason != Reason.QUERY_FAILED:
+                reason = "DrillNotCompleted"
             drill = LastDrill(last_drill(url).passed_at, reason, f"The drill of {backup} failed: {error}")
             last_results.save(url, _DRILL, to_document(drill))
         raise
