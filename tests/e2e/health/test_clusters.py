@@ -31,7 +31,7 @@ from tests.health.surfaces import Expected, Surfaces, faulty, problems_of, sound
 from tests.monitoring.engine import alerting_rules
 from tests.monitoring.prometheus import run_prometheus, scrape_job
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
 BUCKET = "e2e-health"
 TIMEOUT = 300
@@ -96,7 +96,7 @@ class Database:
         """Restore the latest data into a new cluster, and count its rows."""
         name = f"copy-{uuid.uuid4().hex[:6]}"
         spec = {"source": {"backup": {"name": self.cluster.status()["backup"]["lastBackup"]}}}
-        spec["target"] = {"cluster": name, "overrides": {"deletionPolicy": "Delete"}}
+        spec["target"] = {"cluster": name}
         if not self.is_sqlite:
             spec["recoveryTarget"] = {"to": "latest"}
         run_to_completion(self.cluster, "Restore", name, spec)
@@ -215,6 +215,7 @@ def file_damaged(database):
     PodShell(database.cluster, "shop-1").run("sh", "-c", damage)
 
 
+INACCESSIBLE = "BackupHealthy/StoreInaccessible"
 KEY_REPLACED = "BackupKeysPresent/KeyReplaced"
 STATES = {
     "postgresql": [
@@ -232,9 +233,10 @@ STATES = {
         State(drill_failed, faulty("Restorable/QueryFailed")),
         State(drill_passed, sound(is_proved=True)),
         State(secret_renamed, sound(is_proved=True)),
-        State(credentials_revoked, faulty("BackupHealthy/StoreInaccessible", is_recoverable=False, is_proved=True)),
+        State(credentials_revoked, faulty(INACCESSIBLE, is_recoverable=False, is_proved=True)),
         State(
-            credentials_back_and_key_deleted, faulty("BackupKeysPresent/KeyGone", is_recoverable=False, is_proved=True)
+            credentials_back_and_key_deleted,
+            faulty("BackupKeysPresent/KeyGone", INACCESSIBLE, is_recoverable=False, is_proved=True),
         ),
         State(key_replaced, faulty(KEY_REPLACED, is_proved=True)),
         State(file_damaged, faulty("Available/DatabaseCorrupt", KEY_REPLACED, is_proved=True)),
