@@ -6,6 +6,7 @@ from pathlib import Path
 
 from dev.clients.kubectl import Kubectl
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
+from tests.specs.api_manifests import SQLITE, manifest
 from tests.unit.cli.support import matriarch
 
 __all__ = ["cluster_world"]
@@ -86,3 +87,12 @@ async def test_importing_a_second_file_keeps_the_settings_of_the_first(
         assert ("backup" in spec) == (code == 0)
     assert (spec["instances"], len(spec["backup"]["stores"])) == (3, 3)
     assert [p["priority"] for p in spec["replication"]["priorities"]] == [120, 110]
+
+
+async def test_a_sqlite_cluster_ships_its_pages(cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
+    kubectl.apply(manifest("DatabaseCluster", SQLITE, "orders"), namespace=cluster_world.namespace)
+    for _ in range(2):
+        words = ("import-settings", "orders", "-n", cluster_world.namespace)
+        result = matriarch(*words, KUBECONFIG=str(kubectl.kubeconfig), REPLICATION_SYNC_INTERVAL="10000", **SETTINGS)
+        assert (result.returncode, "10 s" in result.stderr) == (0, True), result.stderr
+        assert (await cluster_world.resource())["spec"]["backup"]["shipping"] == {"method": "pages", "store": "s3"}

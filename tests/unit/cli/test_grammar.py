@@ -41,4 +41,12 @@ def test_a_released_spelling_is_a_hidden_alias(path: str, spelling: str, release
 
 
 def test_the_common_options_come_first() -> None:
-    assert listed("restore")[:7] == ["--store", "--backup", "--to", "--dry-run", "--yes", "--in-place", "--as"]
+    assert listed("restore")[:7] == [
+        "--backup",
+        "--target-time",
+        "--to",
+        "--in-place",
+        "--database",
+        "--dry-run",
+        "--yes",
+    ]

@@ -143,7 +143,7 @@ def _print(translation: Translation, namespace: str | None, storage: str | None,
         if obj["kind"] == "DatabaseCluster" and not new_cluster:
             show("# A partial DatabaseCluster. Merge it into your own, or add --storage SIZE for a complete one.")
             if "walArchive" in obj["spec"].get("backup", {}):
-                show("# For SQLite, leave out walArchive and the physical schedule, or run this without --dry-run.")
+                show("# For SQLite, replace walArchive and the physical schedule by `shipping: {method: pages}`.")
         if obj["kind"] == "Secret" and hide_secrets:
             show("# The values are hidden. Redirect the output to a file, or add --show-secrets.")
             obj["stringData"] = dict.fromkeys(obj["stringData"], HIDDEN)
@@ -160,7 +160,9 @@ def _apply(translation: Translation, namespace: str | None) -> Translation:
         cluster = await get_cluster(kube, current_namespace, translation.cluster)
         replication, left_out = fit_to_cluster(translation.replication, cluster["spec"])
         translation.notes.untranslated += left_out
-        fitted = translation.protected(cluster["spec"], read_cluster(cluster).archive_store)
+        intervals = {**cluster["spec"].get("replication", {}), **replication.get("replication", {})}
+        spec = {**cluster["spec"], "replication": intervals}
+        fitted = translation.protected(spec, read_cluster(cluster).archive_store)
         manifests = fitted.manifests({})
         await _refuse_key_change(kube, current_namespace, manifests)
         if replication:

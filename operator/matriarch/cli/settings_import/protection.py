@@ -12,8 +12,10 @@ from typing import Any
 from matriarch.cli.settings.backup import longest_interval
 from matriarch.cli.settings_import.backup import BackupResources
 from matriarch.cli.settings_import.manifests import Object, manifest
+from matriarch.common.progress import duration
 
 _ONE_PRIMARY = ("primary-replica", "master-slave")
+_DEFAULT_SYNC_MILLISECONDS = 30_000
 _DEFAULT_WINDOW_DAYS = 30  # of a WAL archive
 
 
@@ -28,7 +30,7 @@ def protect(cluster: str, resources: BackupResources, spec: Mapping[str, Any], a
     schedule = resources.schedules[0]["spec"]
     scheduled = f"up to {longest_interval(schedule['cron'])}, the time between two backups."
     if spec.get("engine") == "sqlite":
-        return Protection(resources, f"{scheduled} Set spec.backup.shipping.method to pages to lose less.")
+        return _protect_sqlite(resources, spec, scheduled)
     own_archive = spec.get("backup", {}).get("walArchive") or {}
     if own_archive.get("enabled") is False:
         return Protection(resources, f"{scheduled} The cluster's spec.backup.walArchive is disabled.")
@@ -55,6 +57,24 @@ def protect(cluster: str, resources: BackupResources, spec: Mapping[str, Any], a
         schedules.append(_base_backups(cluster, schedule, store))
     protected = replace(resources, spec={**resources.spec, "walArchive": archive}, schedules=schedules)
     return Protection(protected, f"about a minute, once the first physical backup to the store {store} is complete.")
+
+
+def _protect_sqlite(resources: BackupResources, spec: Mapping[str, Any], scheduled: str) -> Protection:
+    milliseconds = spec.get("replication", {}).get("syncIntervalMilliseconds", _DEFAULT_SYNC_MILLISECONDS)
+    shipped = f"about {duration(milliseconds / 1000)}, the sync interval, or more for a large file."
+    stores = resources.spec["stores"]
+    if own := spec.get("backup", {}).get("shipping"):
+        # Server-side apply would remove the fields that an earlier import set, unless they are repeated.
+        is_imported = own.get("method") == "pages" and own.get("store") in (store["name"] for store in stores)
+        kept = {"shipping": {"method": "pages", "store": own["store"]}} if is_imported else {}
+        return Protection(replace(resources, spec={**resources.spec, **kept}), shipped)
+    if not resources.is_continuous:
+        return Protection(resources, f"{scheduled} BACKUP_CONTINUOUS is off.")
+    bucket = next((store["name"] for store in stores if "local" not in store), None)
+    if bucket is None:
+        return Protection(resources, f"{scheduled} Add a bucket, or set spec.backup.shipping, to lose less.")
+    shipping = {"method": "pages", "store": bucket}
+    return Protection(replace(resources, spec={**resources.spec, "shipping": shipping}), shipped)
 
 
 def _base_backups(cluster: str, schedule: Object, store: str) -> Object:

@@ -70,3 +70,23 @@ def test_a_bucket_gets_an_archive_unless_the_cluster_has_chosen(variables, spec,
 )
 def test_the_longest_interval_counts(cron, expected):
     assert longest_interval(cron) == expected
+
+
+PAGES = {"method": "pages", "store": "s3"}
+
+
+@pytest.mark.parametrize(
+    ("variables", "own", "shipping", "rpo"),
+    [
+        (BUCKET, None, PAGES, "30 s"),
+        (BUCKET, PAGES, PAGES, "30 s"),
+        (BUCKET, {"unencrypted": "i-accept-plaintext-backups"}, None, "30 s"),
+        ({**BUCKET, "BACKUP_CONTINUOUS": "false"}, None, None, "24 hours"),
+        ({"BACKUP_LOCAL": "true"}, None, None, "24 hours"),
+    ],
+)
+def test_sqlite_ships_pages_to_the_bucket_unless_it_already_ships(variables, own, shipping, rpo):
+    result = imported(variables, {"engine": "sqlite", "backup": {"shipping": own} if own else {}})
+    assert (result.backup.spec.get("shipping"), "walArchive" in result.backup.spec) == (shipping, False)
+    assert not any("method" in schedule["spec"] for schedule in result.backup.schedules)
+    assert rpo in result.rpo
