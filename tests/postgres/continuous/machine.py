@@ -32,6 +32,7 @@ unix_socket_directories = ''
 shared_buffers = 16MB
 fsync = off
 min_wal_size = 32MB
+max_prepared_transactions = 1
 """
 # The product's own intervals would make every test take minutes.
 _FAST = f"""
@@ -53,6 +54,7 @@ class Postgres:
     def __init__(self, programs: Path, folder: Path, settings: str = "") -> None:
         self.programs = programs
         self.data = folder / "data"
+        self._configuration = self.data
         self.port = free_port("127.0.0.1")
         self._log = folder / "log"
         self._process: subprocess.Popen[bytes] | None = None
@@ -69,7 +71,7 @@ class Postgres:
 
     def start(self) -> None:
         with self._log.open("w") as log:
-            command = [self.programs / "postgres", "-D", self.data]
+            command = [self.programs / "postgres", "-D", self._configuration]
             self._process = subprocess.Popen(command, stderr=log, cwd="/", **self.account)
         eventually(lambda: "ready to accept connections" in self._log.read_text(), "the server starts")
 
@@ -80,6 +82,16 @@ class Postgres:
 
     def restart(self, *, crash: bool = False) -> None:
         self.stop(crash=crash)
+        self.start()
+
+    def move_configuration(self) -> None:
+        """Keep the configuration files outside the data directory, as Debian does."""
+        self.stop()
+        self._configuration = self.data.parent
+        for name in ("postgresql.conf", "pg_hba.conf", "pg_ident.conf"):
+            (self.data / name).rename(self._configuration / name)
+        with (self._configuration / "postgresql.conf").open("a") as file:
+            file.write(f"data_directory = '{self.data}'\n")
         self.start()
 
     def url(self, user: str = "admin", database: str = "shop") -> str:

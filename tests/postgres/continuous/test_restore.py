@@ -6,9 +6,13 @@ import re
 import shutil
 import subprocess
 import sys
+from datetime import datetime
 
 import pytest
 
+from matriarch.backup.postgresql.continuous.window import restorable_until
+from matriarch.backup.postgresql.wal_archive.listing import read_listing
+from tests.postgres.archive.archivebed import KEY
 from tests.postgres.continuous.machine import eventually
 
 
@@ -80,6 +84,23 @@ def test_copies_and_tables_are_restored_beside_the_database(new_server, new_proj
     assert server.sql("SELECT id FROM old.note") == ["1"]
     assert server.notes("copy") == [1]
     assert server.notes() == [1, 2]
+
+
+def test_application_in_the_database_postgres_on_a_server_with_debians_layout(new_server, new_project):
+    server = new_server(15, has_shop=False)
+    server.move_configuration()
+    server.sql("CREATE TABLE note AS SELECT 1 AS id", database="postgres")
+    project = new_project(server, DATABASE_URL=server.url(database="postgres"))
+    project.serve().await_event("BaseBackupComplete")
+    server.sql("BEGIN; LOCK note; PREPARE TRANSACTION 'unfinished'", database="postgres")
+    earlier = server.now()
+    server.sql("ROLLBACK PREPARED 'unfinished'; DROP TABLE note", database="postgres")
+
+    project.run("restore", "--target-time", earlier, "--yes")
+
+    assert server.notes("postgres") == [1]
+    project.await_archived()
+    project.run("drill")
 
 
 def test_owner_is_archived_through_a_separate_login(new_server, new_project):
@@ -173,3 +194,31 @@ def test_each_store_gets_its_own_archive_even_without_encryption(new_server, new
     project.run("restore", "--target-time", earlier, "--yes")
     assert server.notes() == [1]
     project.run("drill", "--query", "SELECT count(*) = 1 FROM note WHERE id = 1")
+
+
+def test_segments_of_an_unfinished_transaction_do_not_move_the_recovery_point(new_server, new_project):
+    server = new_server(15, "autovacuum = off")
+    project = new_project(server)
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete")
+    archived = server.add_note(1)
+    project.await_archived(archived)
+    serve.stop()
+    # The commit stays in the open segment, while the full ones before it are archived.
+    without_switches = "archiver._Connection._is_switch_due = lambda _: False"
+    serve = project.serve(patch=without_switches)
+    segments = len(read_listing(project.store()).segments)
+    committed = server.sql("""
+        BEGIN;
+        INSERT INTO note VALUES (2);
+        SELECT pg_logical_emit_message(true, 'filler', repeat('x', 1 << 20)) FROM generate_series(1, 40);
+        SELECT to_json(clock_timestamp()) #>> '{}';
+        COMMIT
+    """)[-1]
+    eventually(lambda: len(read_listing(project.store()).segments) >= segments + 2, "the full segments are archived")
+    serve.kill()
+
+    assert restorable_until(project.store(), (KEY,)) < datetime.fromisoformat(committed)
+    other = new_server(15, has_shop=False)
+    project.run("restore", "--to", other.url(), "--target-time", archived)
+    assert other.notes() == [1]

@@ -43,6 +43,7 @@ _MAX_RETRY_SECONDS = 10.0
 _REFUSED_RETRY_SECONDS = 30.0
 _MAX_BASE_RETRY_SECONDS = 3600.0
 _INSPECTION_SECONDS = 600.0  # A base backup may be deleted, or fail a drill.
+_WAL_GAP = "WalGap"
 _AFTER_GAP = (
     "Times from then until the end of the next base backup cannot be restored; `matriarch verify --recovery` lists "
     "those that can."
@@ -314,10 +315,8 @@ class _Connection:
         self._bases = await in_thread(lambda: folder.bases(live.facts.timeline))
         archived = end.last.end if end is not None else self._coverage.latest.closed
         self._connected_from = end.connected_from if end is not None else archived
-        if self._has_base:
-            self._progress.base_failure = None
-        elif self._bases and end is not None and self._progress.base_failure is None:
-            self._progress.base_failure = Failure("WalGap", f"The archive has a gap. {_AFTER_GAP}")
+        if self._bases and end is not None and not self._has_base:
+            self._progress.base_failure = Failure(_WAL_GAP, f"The archive has a gap. {_AFTER_GAP}")
         self._copier = SegmentCopier(live, folder, self._coverage, archived)
         return self._copier
 
@@ -332,8 +331,8 @@ class _Connection:
         """The segments after a lost one are of no use, so continue with the open one."""
         copier.archived = self._connected_from = self._coverage.latest.closed
         message = f"{cause} {_AFTER_GAP}"
-        self._progress.base_failure = Failure("WalGap", message)
-        self._request.on_warning("WalGap", message)
+        self._progress.base_failure = Failure(_WAL_GAP, message)
+        self._request.on_warning(_WAL_GAP, message)
 
     async def _keep_base_backups(self) -> None:
         inspected_at = time.monotonic()
@@ -345,6 +344,9 @@ class _Connection:
                 inspected_at = time.monotonic()
                 with contextlib.suppress(MatriarchError):  # The uploads report a failing store.
                     self._bases = await in_thread(lambda: self._folder.bases(self._live.facts.timeline))
+            failure = self._progress.base_failure
+            if failure is not None and failure.reason == _WAL_GAP and self._has_base:  # whichever process took it
+                self._progress.base_failure = None
             if self._is_base_due():
                 await self._take_base_backup()
             elif time.monotonic() - self._progress.retention_at > RETENTION_SECONDS:

@@ -10,6 +10,7 @@ from datetime import datetime
 
 from matriarch.backup.postgresql.continuous.folder import ArchiveEnd, ArchiveFolder
 from matriarch.backup.postgresql.continuous.live_wal import LiveWal, open_live_wal
+from matriarch.backup.postgresql.continuous.window import CaughtUp
 from matriarch.backup.postgresql.wal_archive import segment
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
@@ -17,7 +18,6 @@ from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.continuous_wal import Coverage
-from matriarch.decide.restore.pitr import Target
 from matriarch.jobs.spec import WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn
 from matriarch.repository.crypto.keys import Kek
@@ -31,19 +31,6 @@ _LINK_BYTES = 1 << 20  # of a segment, which nearly always include the start of 
 class Segment:
     name: WalName
     data: bytes
-
-
-@dataclass(frozen=True, slots=True)
-class CaughtUp:
-    """Every commit up to `time` is archived, and lies before `position`."""
-
-    time: datetime
-    position: WalPoint
-
-    def covering(self, target: Target) -> WalPoint | None:
-        """Return the position if it shows a recovery that no commit before its target time is missing."""
-        is_covered = target.kind == "time" and datetime.fromisoformat(target.value) <= self.time
-        return self.position if is_covered else None
 
 
 class SegmentCopier:

@@ -10,9 +10,8 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
-from matriarch.backup.postgresql.continuous.copier import CaughtUp
 from matriarch.backup.postgresql.continuous.export import list_databases, scratch_export
-from matriarch.backup.postgresql.continuous.window import restorable_until
+from matriarch.backup.postgresql.continuous.window import CaughtUp, last_caught_up, restorable_until
 from matriarch.backup.postgresql.drill.recovered import RecoverySource, replay_plan, restored_files
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
 from matriarch.cli import terminal
@@ -179,9 +178,12 @@ def _plan_in(
     caught_up: CaughtUp | None,
 ) -> _Recovery:
     time = datetime.fromisoformat(target.value) if target.kind == "time" else None
+    store = access.open_folder(folder)
+    if time is not None and caught_up is None:
+        caught_up = last_caught_up(store, keys)
     try:
         plan = plan_recovery(
-            access.open_folder(folder),
+            store,
             options.backup_id,
             keys,
             decode(RecoveryTarget, {"kind": target.kind, "value": target.value}),

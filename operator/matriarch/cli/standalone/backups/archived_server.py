@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
-from matriarch.backup.postgresql.continuous.copier import CaughtUp, catch_up
+from matriarch.backup.postgresql.continuous.copier import catch_up
 from matriarch.backup.postgresql.continuous.folder import good_bases
 from matriarch.backup.postgresql.continuous.requirements import URL_SETTING
-from matriarch.backup.postgresql.continuous.window import has_archive, restorable_until
+from matriarch.backup.postgresql.continuous.window import CaughtUp, has_archive, restorable_until
 from matriarch.cli.settings.project import Project
 from matriarch.cli.standalone.backups.own_backups import own_backups, read_details
 from matriarch.cli.standalone.backups.own_folder import identify
