@@ -17,7 +17,7 @@ _NAME = "matriarch serve"
 _PROGRAMS = ("postgres", "pg_controldata", "pg_dump", "psql", "pg_amcheck")
 _LOCALES = """
 SELECT DISTINCT locale FROM pg_catalog.pg_database, unnest(ARRAY[datcollate::text, datctype::text]) AS locale
- WHERE datname IN (current_database(), 'postgres')
+ WHERE datallowconn
 """
 
 
@@ -29,7 +29,10 @@ class Needs:
 
 
 async def read_needs(server: Server) -> Needs:
-    """Read what the URL's database needs. Any role may do that. Raises MatriarchError or a driver's error."""
+    """Read the extensions of the URL's database, and the locales of all, because a recovery opens each of them.
+
+    Any role may do that. Raises MatriarchError or a driver's error.
+    """
     async with server.session(server.database or "postgres", name=_NAME) as session:
         needs = Needs(
             major=session.get_server_version().major,
