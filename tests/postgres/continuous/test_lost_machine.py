@@ -12,6 +12,8 @@ import time
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+import pytest
+
 from dev.applications.wagtail import Wagtail
 from dev.host import DevError
 from dev.servers import s3
@@ -48,6 +50,7 @@ def write(site, server, history, ended):
             time.sleep(1)
 
 
+@pytest.mark.timeout(SECONDS + 900)
 def test_new_machine_recovers_recent_writes_and_earlier_times(new_server, new_project, folder):
     server = new_server(has_shop=False)
     server.sql("CREATE DATABASE site", database="postgres")
