@@ -21,7 +21,7 @@ from matriarch.repository.stores.base import Store
 
 _MAX_BACKUPS = 4 * NEIGHBORS  # of all stores together
 _COMPARED_BACKUPS = 1000  # for an emptied database
-_BASES_WITH_CHAINS = 2  # of each store: a chain goes on for a moment after the next backup has begun
+_BASES_WITH_CHAINS = 2  # of each store: a chain continues for a moment after the next backup has begun
 
 
 @dataclass(frozen=True, slots=True)
