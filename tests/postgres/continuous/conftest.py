@@ -54,6 +54,6 @@ def new_project(folder, new_server):
     yield create
     for project in projects:
         for serve in project.processes:
-            serve.kill()
+            serve.stop()
             print(f"$ matriarch serve\n{serve.log}")
             assert "Traceback" not in serve.log

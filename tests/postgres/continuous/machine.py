@@ -208,8 +208,11 @@ class Serve:
         self.port = free_port("127.0.0.1")
         self._log = project.folder / f"serve-{self.port}.log"
         command = [sys.executable, "-c", script, "serve", "--continuous", "--port", str(self.port), *arguments]
+        self._scratch = project.folder / f"scratch-{self.port}"
+        self._scratch.mkdir()
+        environment = project.environment | {"TMPDIR": str(self._scratch)}
         with self._log.open("w") as log:
-            self.process = subprocess.Popen(command, stderr=log, cwd=project.folder, env=project.environment)
+            self.process = subprocess.Popen(command, stderr=log, cwd=project.folder, env=environment)
 
     @property
     def log(self) -> str:
@@ -228,10 +231,13 @@ class Serve:
         urlopen(request, timeout=PATIENCE).close()
 
     def stop(self) -> None:
+        self.process.send_signal(signal.SIGCONT)
         self.process.terminate()
         self.process.wait(60)
 
     def kill(self) -> None:
+        """Wait for the check at its start to end, whose temporary server would outlive the process."""
+        eventually(lambda: not any(self._scratch.iterdir()), "the temporary server is deleted")
         self.process.kill()
         self.process.wait(60)
 

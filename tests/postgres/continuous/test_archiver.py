@@ -89,6 +89,7 @@ def test_paused_base_backup_loses_its_slot(new_server, new_project):
     eventually(lambda: len(server.slots()) == 2, "the base backup has its slot")
     serve.process.send_signal(signal.SIGSTOP)
     eventually(lambda: not server.slots(), "the server drops both slots")
+    serve.stop()  # The signal and the loss of its sessions arrive together, as when a machine shuts down.
 
 
 def test_failing_store_does_not_fill_the_disk(new_server, new_project, folder):

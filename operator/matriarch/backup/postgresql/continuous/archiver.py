@@ -103,12 +103,22 @@ class ServerArchiver:
         while True:
             started = time.monotonic()
             try:
-                await self._connect_and_archive()
+                await self._attempt()
             except MatriarchError as error:
                 self._progress.upload_failure = Failure.of(error)
                 failures = 1 if time.monotonic() - started > _MAX_RETRY_SECONDS else failures + 1
                 longest = _REFUSED_RETRY_SECONDS if isinstance(error, Refused) else _MAX_RETRY_SECONDS
                 await asyncio.sleep(backoff(failures, POLL_SECONDS, longest))
+
+    async def _attempt(self) -> None:
+        """A task group that fails while it is cancelled raises only the failure, which must not cause a retry."""
+        attempt = asyncio.create_task(self._connect_and_archive())
+        try:
+            await asyncio.wait([attempt])
+        finally:
+            attempt.cancel()
+            await asyncio.gather(attempt, return_exceptions=True)
+        attempt.result()
 
     async def _connect_and_archive(self) -> None:
         """Return only after a new generation was started."""
