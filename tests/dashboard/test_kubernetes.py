@@ -139,9 +139,10 @@ async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, t
     await tab.page.get_by_role("link", name="orders").click()
     async for name in tab.every_page():
         # No monitor runs here, so the pages that need one show their error state.
-        await expect(tab.page.locator("main")).to_contain_text(
-            "Retry now" if name in ("findings", "activity", "queries", "tables", "forecasts") else MARKUP
-        )
+        expected = "Retry now" if name in ("findings", "activity", "queries", "tables", "forecasts") else MARKUP
+        if name == "reviews":  # This user may not read the reports. The page has tests of its own.
+            expected = "Not checked"
+        await expect(tab.page.locator("main")).to_contain_text(expected)
         await tab.audit(name)
     await tab.page.get_by_role("link", name="orders").click()
     await tab.open("migrations")

@@ -91,7 +91,7 @@ class Project:
         return ROWS_PER_WRITE * sum(written < moment for written in self.written)
 
     @contextlib.contextmanager
-    def surfaces(self):
+    def serving(self):
         """Run `matriarch serve` in the project."""
         server = Server(free_port("127.0.0.1"), Path("serve.log").absolute())
         command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--port", str(server.port)]
@@ -102,16 +102,21 @@ class Project:
             output = server.log.read_text
             wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=120, show=output)
             assert process.poll() is None, output()
-            server.call("GET", "/api/database/backup?action=health")  # The others do not wait for a slow first reading.
-            yield Surfaces(
-                run_any,
-                lambda route: server.call("GET", f"/api/database/{route}"),
-                f"http://127.0.0.1:{server.port}/#/",
-            )
+            yield server
         finally:
             process.terminate()
             process.wait(60)
         assert "Traceback" not in output()
+
+    @contextlib.contextmanager
+    def surfaces(self):
+        with self.serving() as server:
+
+            def get(route):
+                return server.call("GET", f"/api/database/{route}")
+
+            get("backup?action=health")  # The other routes do not wait for a slow first reading.
+            yield Surfaces(run_any, get, f"http://127.0.0.1:{server.port}/#/")
 
 
 def run_any(*arguments):

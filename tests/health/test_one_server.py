@@ -10,11 +10,14 @@ import json
 import shutil
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 from pathlib import Path
 
 import asyncpg
 import pytest
 
+from matriarch.backup.sqlite import backup as sqlite_backup
+from matriarch.repository import completion
 from tests.health.project import Project, run_any
 from tests.health.surfaces import Expected, faulty, problems_of, sound
 from tests.unit.cli.project.support import KEY, run
@@ -23,6 +26,12 @@ OTHER_KEY = KEY[::-1]
 BOTH = ("sqlite", "postgresql")
 SQLITE = ("sqlite",)
 POSTGRESQL = ("postgresql",)
+
+
+class TwoDaysAhead(datetime):
+    @classmethod
+    def now(cls, tz=None):
+        return datetime.now(tz) + timedelta(days=2)
 
 
 @dataclass(frozen=True)
@@ -176,6 +185,41 @@ def replica_is_gone(project):
     project.sql("SELECT pg_create_physical_replication_slot('replica', true)")
 
 
+def clock_was_ahead(project):
+    project.init()
+    project.write()
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (sqlite_backup, completion):
+            patch.setattr(module, "datetime", TwoDaysAhead)
+        run("backup")
+    project.write()
+
+
+def clock_was_corrected(project):
+    clock_was_ahead(project)
+    project.back_up_more_rows()
+
+
+def schema_became_unreadable(project):
+    project.server.sql("CREATE ROLE owner LOGIN", "ALTER DATABASE shop OWNER TO owner")
+    project.sql("ALTER TABLE note OWNER TO owner")
+    project.sql("CREATE SCHEMA billing CREATE TABLE invoice (id integer) GRANT SELECT ON invoice TO owner")
+    project.sql("GRANT USAGE ON SCHEMA billing TO owner")
+    project.set(f'DATABASE_URL="{project.server.url("shop", "owner")}"')
+    project.init()
+    project.sql("REVOKE SELECT ON billing.invoice FROM owner")
+    run("backup")
+
+
+def disk_is_not_mounted(project):
+    Path("usb").mkdir()
+    project.set("BACKUP_STORE=usb/backups")
+    project.init()
+    Path("usb").rename("unplugged")
+    Path("usb").mkdir()
+    run_any("backup")
+
+
 STATES = [
     State(backed_up_and_written_to, BOTH, sound()),
     State(drilled, BOTH, sound(is_proved=True)),
@@ -202,6 +246,10 @@ STATES = [
     State(file_damaged, SQLITE, faulty("Available/DatabaseCorrupt")),
     State(page_has_wrong_checksum, POSTGRESQL, faulty("DataIntact/ChecksumFailure")),
     State(applied_migration_changed, BOTH, faulty("MigrationsApplied/MigrationChanged", status_code=0)),
+    State(clock_was_ahead, SQLITE, faulty("BackupHealthy/ClockSkewed")),
+    State(clock_was_corrected, SQLITE, sound()),
+    State(schema_became_unreadable, POSTGRESQL, faulty("BackupHealthy/SchemasOmitted")),
+    State(disk_is_not_mounted, SQLITE, faulty("BackupHealthy/StoreUnavailable", is_recoverable=False)),
     State(replica_is_gone, POSTGRESQL, faulty("InstanceReady/NotConnected", status_code=0)),
 ]
 CASES = [

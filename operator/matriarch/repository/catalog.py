@@ -9,9 +9,9 @@ from __future__ import annotations
 import contextlib
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from itertools import takewhile
 from typing import Literal
@@ -20,6 +20,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository import names, page_chains
 from matriarch.repository.manifest import FullManifest, Manifest
+from matriarch.repository.manifest_body import MAX_CLOCK_ERROR
 from matriarch.repository.manifest_index import NEIGHBORS, BrokenManifest, ManifestIndex, id_in_key, sequence_in_key
 from matriarch.repository.stores.base import ObjectExists, Store, delete_all
 
@@ -152,6 +153,8 @@ def find(store: Store, selector: str, kind: Kind | None = None, among: BackupFil
     eligible = [m for m in selected if selector != "latest" or kind in (None, m.body.kind)]
     if not eligible and catalog.manifests:
         raise Refused(f"The store holds no complete {kind} backup.", reason=Reason.BACKUP_NOT_FOUND)
+    if selector == "latest":
+        eligible = without_wrong_dates(eligible)
     candidates = [names.BackupCandidate(m.name, m.body.resource) for m in eligible]
     try:
         name = names.find(selector, candidates)
@@ -171,6 +174,19 @@ def find(store: Store, selector: str, kind: Kind | None = None, among: BackupFil
             reason=Reason.BAD_SPEC,
         )
     return load_full_manifest(store, manifest)
+
+
+def without_wrong_dates(newest_first: Sequence[Manifest]) -> list[Manifest]:
+    """Leave out the backups that are dated in the future, if a later one is not. They would pass for the newest."""
+    limit = datetime.now(UTC) + MAX_CLOCK_ERROR
+    kept = []
+    has_correct_successor = False
+    for manifest in newest_first:
+        is_correct = manifest.name.started <= limit
+        if is_correct or not has_correct_successor:
+            kept.append(manifest)
+        has_correct_successor |= is_correct
+    return kept
 
 
 def only_other_databases() -> Refused:

@@ -7,11 +7,17 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
+from datetime import timedelta
 from typing import Any, Literal
 
 from matriarch.common.bookkeeping_tables import is_bookkeeping
 from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.postgres.kept_schemas import is_kept_schema
+
+MAX_CLOCK_ERROR = timedelta(minutes=15)
+"""A backup that is dated further in the future was taken with a wrong clock."""
+OMITS_SCHEMAS = "It omits these schemas of other roles"
+"""Part of a warning. Without the key, nothing else shows that a backup is partial, so the text must not change."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

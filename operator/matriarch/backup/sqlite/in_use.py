@@ -51,6 +51,27 @@ def locked(path: Path) -> Iterator[None]:
         yield
 
 
+def require_not_replaced(path: Path) -> None:
+    """Raise Refused (StaleDatabase) if another process has open a deleted file of this path. Only Linux shows that."""
+    deleted = f"{path.resolve()} (deleted)"
+    others = (process for process in Path("/proc").glob("[0-9]*") if process.name != str(os.getpid()))
+    for process in others:
+        with contextlib.suppress(OSError):  # the process ended, or belongs to another user
+            if any(_target(link) == deleted for link in (process / "fd").iterdir()):
+                raise Refused(
+                    f"{path} was replaced while process {process.name} had it open, so its writes reach neither the "
+                    f"file nor the backups. They are lost when it stops; copy them from {process}/fd first.",
+                    reason=Reason.STALE_DATABASE,
+                )
+
+
+def _target(link: Path) -> str:
+    try:
+        return str(link.readlink())
+    except OSError:
+        return ""
+
+
 def _processes_using(path: Path) -> list[str]:
     if not Path("/proc/self/fd").is_dir():
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):

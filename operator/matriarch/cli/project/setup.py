@@ -36,6 +36,7 @@ from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.migrations.project_tool import detect_tool, detect_tools, tool_in
+from matriarch.reports.health import Assessment
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest_index import ManifestIndex
@@ -91,6 +92,7 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         joins_other_files = bool(occupied) and is_sqlite_url(database.url)
         try:
             with reporting(Project.find()) as report:
+                report.assess = _assess
                 back_up(database.url, BackupOptions(database=database.names, same_database=joins_other_files), report)
                 StoreAccess(StoreOptions()).in_each_store(lambda access: _verify(access, database.url))
         except SystemExit:
@@ -106,6 +108,13 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         except Refused as error:  # The backup did not need these settings.
             warn(f"`matriarch serve` will not start. {error}")
         note(_NEXT)
+
+
+async def _assess() -> Assessment:
+    from matriarch.cli.serve.options import ServeOptions
+    from matriarch.cli.serve.server import assess_once
+
+    return await assess_once(ServeOptions())
 
 
 def _is_another_application(project: Project) -> bool:

@@ -22,7 +22,7 @@ from matriarch.cli.serve.store_reader import StoreContents, StoreReader
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.backups.notification import Assess, BackupReport, Notifier
-from matriarch.cli.standalone.backups.outcomes import record_failed_backup
+from matriarch.cli.standalone.backups.outcomes import record_failed_backup, record_used_directory
 from matriarch.cli.standalone.backups.own_backups import own_backups
 from matriarch.cli.standalone.backups.own_folder import check_latest, folder_for_backup
 from matriarch.cli.standalone.backups.preconditions import check_next_backup
@@ -40,7 +40,7 @@ from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository import expire, generations, names
-from matriarch.repository.catalog import only_other_databases
+from matriarch.repository.catalog import only_other_databases, without_wrong_dates
 from matriarch.repository.emptied import current_emptying
 from matriarch.repository.history import History, Located, merge
 from matriarch.repository.inventory import StoredBackup
@@ -191,6 +191,8 @@ class Backups:
         operation.manifest = operation.manifest or opened.manifest
         body = opened.body
         operation.pending_stores.remove(store.address)
+        if store.spec.local is not None:
+            record_used_directory(store.spec.local.path)
         store.contents.invalidate()
         emptying = (await store.contents_within(STORE_TIMEOUT)).emptying
         operation.emptied = operation.emptied or describe_problem(emptying, datetime.now(UTC))
@@ -316,4 +318,5 @@ def _candidates_for_latest(
     newest_store, _ = own[0]
     newest_store.own.require_unambiguous()
     refuse_if_emptied(current_emptying(backup.manifest for _, backup in own), "backupId")
-    return own
+    dated_correctly = {manifest.key for manifest in without_wrong_dates([backup.manifest for _, backup in own])}
+    return [(store, backup) for store, backup in own if backup.manifest.key in dated_correctly]

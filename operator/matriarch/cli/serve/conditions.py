@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import pairwise
 
 from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.cli.serve.database import Probe
@@ -22,10 +23,13 @@ from matriarch.decide.health.cluster import NEXT_RUN_GRACE
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.objects import rfc3339
 from matriarch.repository.inventory import StoredBackup
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_body import MAX_CLOCK_ERROR, OMITS_SCHEMAS
 from matriarch.repository.names import parse_timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.web import models
 
+_OMISSION_REPORTED_FOR = timedelta(days=7)
 _MAX_ARCHIVE_AGE = timedelta(minutes=5)
 _CLOSED_BY_IMPORT = (
     "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
@@ -42,6 +46,11 @@ class StoreFacts:
     """What would stop the next backup."""
     recorded_failure: FailedBackup | None = None
     """The last failed backup of any process."""
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the application has left this database."""
+        return getattr(self.obstacle, "reason", "") == Reason.STALE_DATABASE
 
     @property
     def failed_attempt(self) -> Operation | None:
@@ -68,6 +77,8 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
     """Return the reason and the message of the first fault that applies."""
     contents = store.contents
     newest = parse_timestamp(contents.good[0].body.finished) if contents.good else None
+    if store.obstacle is not None and store.is_stale:  # Its backups succeed, but protect nothing.
+        return Reason.STALE_DATABASE, str(store.obstacle)
     if contents.problem is not None:
         return "StoreDamaged" if contents.readable else "StoreUnavailable", contents.problem
     if policy.lacks_key:
@@ -77,7 +88,10 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
         return "LastBackupFailed", attempt.message
     if store.obstacle is not None:
         return getattr(store.obstacle, "reason", "Unavailable"), f"The next backup would fail. {store.obstacle}"
-    if (failure := store.recorded_failure) and newest and datetime.fromisoformat(failure.finished) > newest:
+    if newest is not None and newest > now + MAX_CLOCK_ERROR:
+        return Reason.CLOCK_SKEWED, f"The newest backup is dated {rfc3339(newest)}, so its true age is unknown."
+    failure = store.recorded_failure
+    if failure and newest and newest < datetime.fromisoformat(failure.finished) <= now + MAX_CLOCK_ERROR:
         return "LastBackupFailed", f"The backup at {rfc3339(failure.finished)} failed. {failure.message}"
 
     if contents.backups and _is_locked(contents.backups[0], contents):
@@ -88,10 +102,30 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
         return "NoBackup", "The store has no backup that `serve` can restore. Take one."
     if message := describe_problem(contents.emptying, now):
         return emptied.REASON, message
+    if message := _newly_omitted(contents.good, now):
+        return "SchemasOmitted", message
 
     is_running = bool(store.attempts) and store.attempts[0].state == "Running"
     if is_overdue(contents, policy, now - NEXT_RUN_GRACE) and not is_running:
         return "Overdue", f"The newest backup, from {rfc3339(newest)}, is older than the schedule allows."
+    return None
+
+
+def _newly_omitted(newest_first: Sequence[Manifest], now: datetime) -> str | None:
+    """A provider's schemas are omitted from the start. Tables that drop out later belonged to the application."""
+
+    def omissions(manifest: Manifest) -> list[str]:
+        return [warning for warning in manifest.body.warnings if OMITS_SCHEMAS in warning]
+
+    logical = [manifest for manifest in newest_first if manifest.body.kind == "logical"]
+    if not logical or not (current := omissions(logical[0])):
+        return None
+    for later, earlier in pairwise(logical):
+        if omissions(earlier) != current:
+            is_recent = now - parse_timestamp(later.body.finished) < _OMISSION_REPORTED_FOR
+            if is_recent and earlier.body.tables > later.body.tables:
+                return f"{current[0]} {earlier.body.name} still had {earlier.body.tables} tables."
+            break
     return None
 
 
@@ -119,14 +153,20 @@ def offsite_conditions(stores: Sequence[StoreSpec]) -> Iterator[Condition]:
         yield Condition("BackupsOffsite", "False", "OnlyLocal", message)
 
 
-def backed_up_until(stores: Sequence[StoreContents]) -> datetime | None:
-    """Return when the newest backup began that is good and can be decrypted. It lacks the later commits."""
-    starts = [
-        parse_timestamp(backup.manifest.body.started)
-        for contents in stores
-        for backup in contents.backups
-        if backup.is_good and (backup.opens or (backup.manifest.body.encryption is None and not contents.has_key))
-    ]
+def backed_up_until(stores: Sequence[StoreContents], now: datetime) -> datetime | None:
+    """Return when the newest backup began that is good and can be decrypted. It lacks the later commits.
+
+    Only a store's own order is reliable. A backup that is dated in the future gives no time, so the one before it does.
+    """
+    starts = []
+    for contents in stores:
+        for backup in contents.backups:
+            body = backup.manifest.body
+            is_readable = backup.opens or (body.encryption is None and not contents.has_key)
+            started = parse_timestamp(body.started)
+            if backup.is_good and is_readable and started <= now + MAX_CLOCK_ERROR:
+                starts.append(started)
+                break
     return max(starts, default=None)
 
 

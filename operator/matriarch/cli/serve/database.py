@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol
 
 from matriarch.cli.standalone.transfer import Transfer
@@ -30,6 +31,9 @@ class Probe:
     mode: str = "alone"
     closed_by_import: bool = False
     checksum_failures: int = 0
+    is_behind: bool = False
+    """Whether this is a standby that may lack commits of its primary, so that its backups lack them too."""
+    replayed_at: datetime | None = None  # the last commit that it has
     replication_faults: tuple[Condition, ...] = ()
     replication_nodes: tuple[Node, ...] = ()
 

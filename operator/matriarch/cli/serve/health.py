@@ -72,7 +72,7 @@ class HealthReader:
         found += conditions.migration_conditions(migrations)
         found += conditions.maintenance_conditions(outcomes.load_result(url, "maintenance", RunReport))
 
-        until = conditions.backed_up_until(contents)
+        until = conditions.backed_up_until(contents, now)
         archived_until = max(filter(None, (store.archived_until for store in contents)), default=None)
         is_archived = until is not None and archived_until is not None and archived_until > until
         if is_archived:
@@ -84,6 +84,14 @@ class HealthReader:
                 until = max(until, state.recovery_point)
         elif policy.continuous:
             found += conditions.archive_conditions(contents, policy, now)
+
+        key_fault = self.settings.key_watch.fault() if self.settings.key_watch else None
+        if key_fault is not None:
+            found.append(key_fault)
+        if key_fault is not None or any(store.is_stale for store in stores):
+            until = None
+        elif until is not None and probe is not None and probe.is_behind:
+            until = min(until, probe.replayed_at) if probe.replayed_at else None
 
         facts = HealthFacts(
             now=now,

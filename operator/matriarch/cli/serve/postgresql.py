@@ -28,7 +28,8 @@ MAX_JOBS = 16
 
 _SERVER = """
     SELECT split_part(current_setting('server_version'), ' ', 1) AS version, pg_is_in_recovery() AS standby,
-           pg_database_size(current_database()) AS size,
+           pg_database_size(current_database()) AS size, pg_last_xact_replay_timestamp() AS replayed_at,
+           pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn() AS has_unreplayed_wal,
            (SELECT checksum_failures FROM pg_stat_database WHERE datname = current_database()) AS checksum_failures,
            EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active)
                OR current_setting('synchronous_standby_names') <> '' AS expects_replicas,
@@ -82,6 +83,7 @@ class PostgresDatabase:
         replication = ReplicationState()
         if replicas or server["standby"] or server["expects_replicas"]:
             replication = await self._replication.get()
+        is_disconnected = any(fault.type == "FollowsSource" for fault in replication.faults)
         return Probe(
             version=server["version"],
             nodes=nodes,
@@ -89,6 +91,8 @@ class PostgresDatabase:
             mode="follow" if server["standby"] else mode,
             closed_by_import=server["closed"],
             checksum_failures=server["checksum_failures"] or 0,
+            is_behind=server["standby"] and (is_disconnected or bool(server["has_unreplayed_wal"])),
+            replayed_at=server["replayed_at"],
             replication_faults=replication.faults,
             replication_nodes=replication.nodes,
         )

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from cronsim import CronSim, CronSimError
 
+from matriarch.cli.serve.key_watch import KeyWatch
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.settings import stores, variables
 from matriarch.cli.settings.backup import (
@@ -85,6 +86,7 @@ class Settings:
     is_project: bool = False  # The URL is the application's own, from the settings.
     restore_command: str | None = None
     notifier: Notifier | None = None
+    key_watch: KeyWatch | None = field(default=None, compare=False)
     unused: tuple[str, ...] = ()  # one sentence for each setting that has no effect
 
     @property
@@ -118,6 +120,7 @@ def read_settings(options: ServeOptions) -> Settings:
         databases=tuple(database.names) if is_project else (),
         is_project=is_project,
         restore_command=_restore_command(options, specs[0]) if specs else None,
+        key_watch=KeyWatch(project, options.key_file or ()) if encrypts else None,
         notifier=read_notifier(project, options.notify_url),
         unused=tuple(stores.unused_settings(everything, overridden)),
     )

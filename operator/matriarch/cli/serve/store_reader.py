@@ -160,7 +160,11 @@ class _FolderReader:
         backups = tuple(backup for backup in inspected if backup.id in own_ids)
         foreign = tuple(backup for backup in inspected if backup.id not in own_ids)
         newest_problem = backups[0].problem if backups else None
-        manifest_errors = [str(broken.error) for broken in listing.broken]
+        good = next((backup.manifest.body.name for backup in backups if backup.is_good), None)
+        alternative = f" The newest good backup is {good}." if good else ""
+        manifest_errors = [
+            f"{broken.error}{alternative} Repair or delete {broken.key} in the store." for broken in listing.broken
+        ]
         problems = [newest_problem, *manifest_errors, self._wal_gap]
         has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
         problem = next(filter(None, problems), None)

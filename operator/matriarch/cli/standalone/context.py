@@ -17,6 +17,7 @@ from matriarch.cli.options import StoreOptions, parse_rate
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
 from matriarch.cli.settings.variables import BOOLEANS
+from matriarch.cli.standalone.backups.outcomes import was_directory_used
 from matriarch.cli.standalone.backups.own_backups import Subject, own_backups, subject_of
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup, shared_prefix_warnings
 from matriarch.cli.standalone.backups.shrinking import refuse_if_emptied, warn_if_shrunk
@@ -53,14 +54,16 @@ def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
     """Create the directory of a local store, and return whether it was created.
 
     A missing parent suggests a typing error or an unmounted volume, and an empty one may be a mount point. The store's
-    own check then reports the missing directory.
+    own check then reports the missing directory. `in_empty_parent` does not apply to a store that has had backups.
     """
     if spec.local is not None:
         path = Path(spec.local.path)
         with contextlib.suppress(OSError):
-            if path.parent.name == PRIVATE_FOLDER.name:
+            is_private = path.parent.name == PRIVATE_FOLDER.name
+            if is_private:
                 make_private_folder(path.parent)
-            if in_empty_parent or any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
+            may_be_new = in_empty_parent and (is_private or not was_directory_used(spec.local.path))
+            if may_be_new or any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
                 make_folder(path, 0o700, parents=False, exist_ok=False)
                 return True
     return False

@@ -41,6 +41,8 @@ def _may_have_later_data(other: BackedUpFile, own: BackedUpFile) -> bool:
     """The database may have been moved away and back, or be mounted there. Or that is a second instance."""
     if other.exists or other.last <= own.last or not are_alike(other.tables, own.tables):
         return False
+    if not other.path and not other.tables:  # PostgreSQL, under another key. A project that moves there keeps its key.
+        return False
     may_be_mount = bool(other.tables) and not other.folder_exists
     return own.last < other.first or may_be_mount or (other.is_private and own.is_private)
 

@@ -22,6 +22,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.postgres.sql import quote
+from matriarch.repository.manifest_body import OMITS_SCHEMAS
 from matriarch.sql.server import Session
 from matriarch.sql.sessions import NO_FORWARDING_SQL
 
@@ -89,10 +90,7 @@ async def read_scope(session: Session, database: str, warn: Callable[[str], None
     omitted = schemas_to_omit(await read_schemas(session))
     names = tuple(schema.name for schema in omitted)
     if names:
-        warn(
-            f"The backup of {database} is partial. It omits these schemas of other roles, which this role cannot "
-            f"read: {', '.join(names)}."
-        )
+        warn(f"The backup of {database} is partial. {OMITS_SCHEMAS}, which this role cannot read: {', '.join(names)}.")
         if needed := [row[0] for row in await session.fetch(_NEEDED, names)]:
             warn(
                 f"The backup of {database} refers to omitted objects, such as {', '.join(needed)}. It can be restored "

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 
 from matriarch.common.errors import Refused
@@ -16,6 +16,7 @@ from matriarch.decide.sqlite.pages import Base, ChangeSet, State, choose_state, 
 from matriarch.repository import catalog, failed_checks, names, page_chains
 from matriarch.repository.history import Located
 from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_body import MAX_CLOCK_ERROR
 from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.stores.base import Store
 
@@ -136,6 +137,8 @@ def _read_bases(newest_first: Iterable[Located], target: datetime | None) -> lis
         path = path or manifest.body.sqlite.path
         if manifest.body.sqlite.path != path or with_chains[store.address] >= _BASES_WITH_CHAINS:
             continue
+        if bases and names.parse_timestamp(manifest.body.started) > datetime.now(UTC) + MAX_CLOCK_ERROR:
+            continue  # A later backup exists, so this one must not win by its wrong date.
         if store.address not in has_chains:
             has_chains[store.address] = page_chains.has_chains(store)
         base = page_chains.read_base(store, manifest, with_chains=has_chains[store.address])

@@ -8,7 +8,7 @@ from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.settings.project import DatabaseChoice
 from matriarch.cli.settings.stores import address
 from matriarch.cli.standalone.backups.notification import BackupReport
-from matriarch.cli.standalone.backups.outcomes import record_failed_backup
+from matriarch.cli.standalone.backups.outcomes import record_failed_backup, record_used_directory
 from matriarch.cli.standalone.backups.own_backups import subject_of
 from matriarch.cli.standalone.backups.shrinking import (
     check_new_backup,
@@ -42,6 +42,8 @@ def _back_up_to(access: StoreAccess, url: str, options: BackupOptions, report: B
         if isinstance(error, MatriarchError) or (isinstance(error, SystemExit) and error.code not in _NOT_ATTEMPTED):
             record_failed_backup(url, report.failed_stores, " ".join(report.messages[-1:]))
         raise
+    if access.spec.local is not None:
+        record_used_directory(access.spec.local.path)
     body = manifest.body
     report.backup_id = report.backup_id or body.file
     report.messages += [f"Stored {body.file} ({size(body.stored_size)}) in {address(access.spec)}.", *body.warnings]

@@ -22,6 +22,8 @@ Assess = Callable[[], Awaitable[Assessment]]
 ASSESSMENT_TIMEOUT = 30.0  # seconds
 TIMEOUT = 10.0  # seconds for each attempt
 PAUSES = (0.0, 1.0, 3.0)  # seconds before each attempt
+_USELESS_BACKUP = ("StaleDatabase", "KeyGone", "KeyReplaced", "SchemasOmitted")
+"""With one of these problems, a backup completes but cannot bring back the application's data."""
 _MAX_TEXT_BYTES = 2000  # Discord rejects more characters, and ntfy twice as many bytes.
 _NTFY_HEADERS = {"X-Template": "yes", "X-Message": "{{.text}}"}  # Otherwise, ntfy shows the JSON itself.
 _NTFY_PARAMETER = re.compile(r"[?&](x-)?(template|tpl|message|m)=")
@@ -45,7 +47,12 @@ class BackupReport:
 
     @property
     def ok(self) -> bool:
-        return self.is_complete and not self.is_emptied
+        return self.is_complete and not self.is_emptied and not self._is_useless
+
+    @property
+    def _is_useless(self) -> bool:
+        problems = self.assessment.problems if self.assessment else ()
+        return any(problem.reason in _USELESS_BACKUP or problem.type == "FollowsSource" for problem in problems)
 
     @property
     def text(self) -> str:
@@ -54,7 +61,7 @@ class BackupReport:
         outcome = "is complete"
         if not self.is_complete:
             outcome = "failed"
-        elif self.is_emptied:
+        elif not self.ok:
             outcome = "needs attention"
         result = " ".join([f"The backup of {self.database} {outcome}.", *self.messages])
         if self.assessment is None:

@@ -17,6 +17,7 @@ T = TypeVar("T")
 
 _FAILED_BACKUP = "failed-backup"
 _DRILL = "drill"
+_USED_DIRECTORY = "store"
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +45,15 @@ def record_failed_backup(url: str, stores: Sequence[str], message: str) -> None:
 
 def last_failed_backup(url: str) -> FailedBackup | None:
     return load_result(url, _FAILED_BACKUP, FailedBackup)
+
+
+def record_used_directory(path: str) -> None:
+    last_results.save(f"file:{path}", _USED_DIRECTORY, {"path": path})
+
+
+def was_directory_used(path: str) -> bool:
+    """Return whether this machine has stored a backup in the directory."""
+    return last_results.load(f"file:{path}", _USED_DIRECTORY) is not None
 
 
 def last_drill(url: str) -> LastDrill:

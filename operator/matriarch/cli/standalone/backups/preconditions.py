@@ -36,7 +36,9 @@ async def check_next_backup(
 
 async def _check_file(store: Store, url: str, task: BackupTask, key: Kek | None) -> None:
     from matriarch.backup.sqlite.backup import BackupRequest, check_preconditions
+    from matriarch.backup.sqlite.in_use import require_not_replaced
 
+    await asyncio.to_thread(require_not_replaced, sqlite_path(url))
     request = BackupRequest(store=store, path=sqlite_path(url), key=key, task=task)
     timer = asyncio.get_running_loop().call_later(TIMEOUT, request.stop.set)  # A thread notices only the flag.
     try:
