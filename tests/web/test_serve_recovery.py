@@ -139,7 +139,8 @@ async def test_a_failed_store_is_retried_and_each_run_is_reported(tmp_path, monk
             pass
         assert report == ("/0", [])
         task.cancel()
-        assert (await (await client.get(BACKUPS)).json())["total"] == 2
+        listed = (await (await client.get(BACKUPS)).json())["backups"]
+        assert sum(backup["state"] == "Complete" for backup in listed) == 2  # one in each store
         assert (await client.get(f"{BACKUPS}?action=health")).status == 200
 
 

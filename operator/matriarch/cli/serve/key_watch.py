@@ -10,9 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.stores import ENVIRONMENT, KEY_NAMES
+from matriarch.cli.settings.stores import KEY_NAMES
 from matriarch.common.errors import Refused
 from matriarch.decide.conditions import Condition
+from matriarch.repository.crypto.keys import ENVIRONMENT
 
 _IN_MEMORY = "`matriarch serve` still encrypts with the key that it loaded, which may now exist only in its memory."
 
