@@ -18,11 +18,16 @@ from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice, Proje
 from matriarch.common.errors import MatriarchError
 from matriarch.common.folder_owner import make_folder
 
-_ERRORS = (OSError, RuntimeError, ValueError, MatriarchError)  # RuntimeError: the user has no home directory
+_ERRORS = (OSError, RuntimeError, ValueError, MatriarchError)
 
 
 def state_folder() -> Path:
-    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state") / "matriarch"
+    """Raises RuntimeError if the user has no home directory, as many system users do. Root must not create it."""
+    if configured := os.environ.get("XDG_STATE_HOME"):
+        return Path(configured) / "matriarch"
+    if not Path.home().is_dir():
+        raise RuntimeError(f"the home directory {Path.home()} does not exist")
+    return Path.home() / ".local/state/matriarch"
 
 
 def save(url: str, kind: str, document: Any) -> None:
