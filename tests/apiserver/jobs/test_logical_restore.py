@@ -151,6 +151,15 @@ async def test_verify_job_uses_the_image_and_memory_of_the_new_cluster(world: Wo
     assert [pod_settings(j) for j in jobs] == [("there/postgres:17", [{"name": "new"}], "3Gi")]
 
 
+async def test_new_cluster_gets_the_stall_timeout_of_the_overrides(world: World) -> None:
+    await create_cluster_with_backup(world)
+    target = {"cluster": "again", "overrides": {"backup": {"stores": [S3], "stallTimeoutSeconds": 600}}}
+    await world.create("Restore", "back", {"source": {"backup": {"name": "good"}}, "target": target})
+    await complete_verify_job(world, "back")
+    cluster = await world.kube.get("DatabaseCluster", world.namespace, "again")
+    assert cluster["spec"]["backup"]["stallTimeoutSeconds"] == 600
+
+
 async def test_a_store_without_keys_needs_no_secret(world: World) -> None:
     """The Pods of both the backup Job and the restore Job authenticate with a cloud IAM role."""
     bucket = {key: value for key, value in S3["s3"].items() if key != "credentials"}

@@ -33,3 +33,14 @@ async def test_the_rehearsal_overrules_the_scan_and_passes_on_what_it_verified(w
     )
     tasks = {spec.migrate.action: spec.migrate for spec in map(task_of, await world.jobs()) if spec.migrate}
     assert tasks["deploy"].options.allow_destructive == ("2_drop:item.note", "2_drop:moved")
+
+
+async def test_rehearsal_gets_its_volume_and_memory(world):
+    rehearsal = {"storage": {"size": "7Gi", "storageClassName": "fast"}, "resources": {"limits": {"memory": "3Gi"}}}
+    await start_migration(world, rehearse=True, rehearsal=rehearsal)
+    await reconcile_until(world, "Deploying")
+    (job,) = await world.jobs("rehearse")
+    (volume,) = (volume for volume in job["spec"]["template"]["spec"]["volumes"] if "ephemeral" in volume)
+    claim = volume["ephemeral"]["volumeClaimTemplate"]["spec"]
+    assert (claim["storageClassName"], claim["resources"]["requests"]["storage"]) == ("fast", "7Gi")
+    assert job["spec"]["template"]["spec"]["containers"][0]["resources"]["limits"]["memory"] == "3Gi"
