@@ -260,8 +260,14 @@ def scraping(database, operator, artifacts):
         scrape_job(database.kubectl, "podmonitor.yaml", operator.namespace),
         scrape_job(database.kubectl, "podmonitor-databases.yaml", database.namespace),
     ]
+    # The copies of earlier states are being deleted.
+    jobs[1]["static_configs"] = [
+        target for target in jobs[1]["static_configs"] if target["labels"]["pod"].startswith("shop-")
+    ]
     with run_prometheus(Path(tempfile.mkdtemp(prefix="prometheus-", dir=artifacts)), jobs, []) as prometheus:
-        has_samples = f'matriarch_cluster_condition{{namespace="{database.namespace}"}} and on () min(up) == 1'
+        targets = sum(len(job["static_configs"]) for job in jobs)
+        conditions = f'matriarch_cluster_condition{{namespace="{database.namespace}"}}'
+        has_samples = f"{conditions} and on () sum(up) == {targets}"
         wait("the first scrape", lambda: prometheus.query(has_samples), timeout=60, show=prometheus.describe)
         yield prometheus
 
