@@ -53,6 +53,8 @@ def locked(path: Path) -> Iterator[None]:
 
 def require_not_replaced(path: Path) -> None:
     """Raise Refused (StaleDatabase) if another process has open a deleted file of this path. Only Linux shows that."""
+    if not Path("/proc/self/fd").is_dir():
+        return
     deleted = f"{path.resolve()} (deleted)"
     others = (process for process in Path("/proc").glob("[0-9]*") if process.name != str(os.getpid()))
     for process in others:

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import cache, partial
+from pathlib import Path
 from typing import Any
 
 from matriarch.backup.continuous import BASE_SCHEDULE
@@ -23,7 +24,7 @@ from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.backups.notification import Assess, BackupReport, Notifier
 from matriarch.cli.standalone.backups.outcomes import record_failed_backup, record_used_directory
-from matriarch.cli.standalone.backups.own_backups import own_backups
+from matriarch.cli.standalone.backups.own_backups import check_other_file, own_backups
 from matriarch.cli.standalone.backups.own_folder import check_latest, folder_for_backup
 from matriarch.cli.standalone.backups.preconditions import check_next_backup
 from matriarch.cli.standalone.backups.shrinking import (
@@ -35,6 +36,7 @@ from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.files import file_size
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
@@ -217,6 +219,10 @@ class Backups:
         candidates = [names.BackupCandidate(name, manifest.body.resource) for name, (_, manifest) in by_name.items()]
         store, manifest = by_name[names.find(options["backupId"], candidates)]
         operation.manifest = manifest
+        if options["backupId"] == "latest" and target is None and self._settings.is_project:
+            subject = self._settings.subject
+            if isinstance(subject, Path) and not file_size(subject):
+                operation.tracker.warnings += check_other_file(manifest, subject, store.open_folder(store.spec))
         task = RestoreTask(
             backup=manifest.body.name,
             mode="in-place" if target is None else "new",

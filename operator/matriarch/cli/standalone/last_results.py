@@ -10,13 +10,13 @@ import contextlib
 import hashlib
 import json
 import os
-import tempfile
+import secrets
 from pathlib import Path
 from typing import Any
 
 from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice, Project
 from matriarch.common.errors import MatriarchError
-from matriarch.common.folder_owner import make_folder
+from matriarch.common.folder_owner import make_folder, open_file
 
 _ERRORS = (OSError, RuntimeError, ValueError, MatriarchError)
 
@@ -34,15 +34,13 @@ def save(url: str, kind: str, document: Any) -> None:
     with contextlib.suppress(*_ERRORS):
         path = _path(url, kind)
         make_folder(path.parent, 0o700)
-        descriptor, temporary = tempfile.mkstemp(dir=path.parent, prefix=f"{path.name}.")
+        temporary = path.with_name(f"{path.name}.{secrets.token_hex(4)}")
         try:
-            with os.fdopen(descriptor, "w") as file:
-                # The folder is private, and its owner must be able to read what root has written.
-                os.fchmod(descriptor, 0o644)
-                json.dump(document, file)
-            Path(temporary).replace(path)
+            with open_file(temporary, "xb", 0o600) as file:
+                file.write(json.dumps(document).encode())
+            temporary.replace(path)
         finally:
-            Path(temporary).unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
 
 
 def load(url: str, kind: str) -> Any:
