@@ -118,3 +118,9 @@ def test_a_parent_reports_the_archive_of_a_member():
     assert member_backup_fault([resource(ARCHIVES, "BackupHealthy False NoBackup")]) is None
     fault = member_backup_fault([resource(ARCHIVES), resource("WalContinuous False WalGap")])
     assert (fault.type, fault.reason) == ("BackupHealthy", "MemberUnprotected")
+
+
+def test_a_damaged_sqlite_file_is_one_problem():
+    state = resource("Available False DatabaseCorrupt", instanceStatuses=[{"name": "orders-1", "ready": False}])
+    state["spec"]["engine"] = "sqlite"
+    assert [problem.reason for problem in assess_cluster(state, NOW).problems] == ["DatabaseCorrupt"]

@@ -30,10 +30,11 @@ _NOT_CONTINUOUS = ("NotEnabled", "ArchiveGivenUp")
 def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
     backup = status_of(cluster).get("backup") or {}
     conditions = conditions_of(cluster) or [_NOT_REPORTED]
+    is_sqlite = cluster.get("spec", {}).get("engine") == "sqlite"  # Available describes its only instance.
     facts = HealthFacts(
         now=now,
         conditions=(*conditions, *_missed_run(parse_time(backup.get("nextRun")), now)),
-        nodes=nodes_of(cluster),
+        nodes=() if is_sqlite else nodes_of(cluster),
         cluster=cluster["metadata"]["name"],
         recoverable_until=_recoverable_until(cluster),
         is_continuous=_is_continuous(cluster),
