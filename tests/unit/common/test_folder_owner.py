@@ -7,7 +7,7 @@ import pytest
 
 from matriarch.common.folder_owner import inherit_owner, make_folder, open_file, pass_owner_down, write_file
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
 USER = (1234, 2345)
 ROOT = (0, 0)
 

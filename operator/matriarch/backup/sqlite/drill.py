@@ -95,7 +95,7 @@ def _drill(
             apply_changes(state, opened, copy.file, tracker, stop)
         replayed = time.monotonic() if state else downloaded
         tracker.step("Comparing")
-        # A later state says nothing about the base, in either direction.
+        # The result for a later state neither proves nor disproves the base backup.
         recording = contextlib.nullcontext() if state else failed_checks.recording(store, opened.manifest, Depth.DRILL)
         with recording, database.translate_errors(what):
             connection = copy.open(stop)

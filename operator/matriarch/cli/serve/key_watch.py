@@ -27,7 +27,7 @@ class KeyWatch:
     def fault(self) -> Condition | None:
         try:
             current = self._read()
-        except Refused:  # The settings cannot be read just now, which says nothing about the key.
+        except Refused:  # The settings cannot be read just now, so the key may still be the same.
             return None
         if current == self._at_start or not self._at_start:
             return None

@@ -41,7 +41,7 @@ def _row_counts(backups: Iterable[Manifest]) -> list[RowCount]:
             finished=datetime.fromisoformat(status["finishedAt"]),
             rows=status["rows"],
             bookkeeping_rows=status.get("bookkeepingRows", 0),
-            # The status has only their number. That still tells a deleted Database from an emptied one.
+            # The status has only their number. That still distinguishes a deleted Database from an emptied one.
             databases=frozenset(map(str, range(status.get("databases", 0)))),
         )
         counts.append(count)

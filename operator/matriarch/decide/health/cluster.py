@@ -81,7 +81,7 @@ def _missed_run(next_run: datetime | None, now: datetime) -> Iterator[Condition]
 
 
 def _recoverable_until(cluster: Manifest) -> datetime | None:
-    """The status says what the stores hold. That counts only while they and the key can be read."""
+    """The status records what the stores hold. That counts only while they and the key can be read."""
     status = status_of(cluster)
     backup = status.get("backup") or {}
     # With several stores, the one that BackupHealthy names may not hold the newest backup.

@@ -8,7 +8,7 @@ import pytest
 from tests.sqlite.support import query
 from tests.unit.cli.project.support import run
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files to another user")
 USER = (1234, 2345)
 
 

@@ -1,4 +1,4 @@
-"""The database's own findings are told apart from those about Kubernetes objects in a maintenance report."""
+"""The database's own findings are separated from those about Kubernetes objects in a maintenance report."""
 
 import ast
 from pathlib import Path

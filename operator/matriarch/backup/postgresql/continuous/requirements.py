@@ -94,7 +94,7 @@ async def side_effects(session: Session) -> list[str]:
     warnings = []
     if slots:
         warnings.append(
-            f"{more_wal} The replication slots {', '.join(slots)} retain them all while their readers are away; limit "
+            f"{more_wal} The replication slots {', '.join(slots)} retain them all while they are inactive; limit "
             "that with max_slot_wal_keep_size."
         )
     if is_archiving:

@@ -17,7 +17,7 @@ from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
 
 _MAX_LINE_BYTES = 500  # Every POSIX system writes this much to a pipe in one piece.
 
-# Status 1 tells PostgreSQL that the archive ends, and one above 125 aborts the recovery. The reply to a command that
+# Exit status 1 means the end of the archive, and one above 125 aborts the recovery. The reply to a command that
 # was killed stays in the pipe, so each command waits for its own process ID.
 _SCRIPT = """\
 if [ -p {requests} ] && echo $$ %f > {requests}; then

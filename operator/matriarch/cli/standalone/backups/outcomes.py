@@ -67,7 +67,7 @@ def recording_drill(url: str | None, backup: str) -> Iterator[None]:
         yield
     except MatriarchError as error:
         if url is not None and getattr(error, "reason", "") != Reason.CANCELLED:
-            # A drill also fails for lack of disk space or programs, which says nothing about the backup.
+            # A drill also fails for lack of disk space or programs, even if the backup is sound.
             reason = getattr(error, "reason", "")
             if not isinstance(error, Corrupt) and reason != Reason.QUERY_FAILED:
                 reason = "DrillNotCompleted"

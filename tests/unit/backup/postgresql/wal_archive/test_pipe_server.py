@@ -1,4 +1,4 @@
-"""The shell's restore_command, with the exit codes by which PostgreSQL tells the archive's end from a failure."""
+"""The shell's restore_command, with its exit codes for the archive's end and for a failure."""
 
 from __future__ import annotations
 
