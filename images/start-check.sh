@@ -54,6 +54,7 @@ INSERT INTO readings SELECT generate_series(1, 30);
 DELETE FROM readings WHERE n > 15;
 DO 'BEGIN ASSERT (SELECT sum(n) FROM readings) = 120; END';
 CREATE EXTENSION age;
+LOAD '$libdir/plugins/age';
 SET search_path = ag_catalog;
 SELECT create_graph('graph');
 SELECT * FROM cypher('graph', $$ CREATE (a:node)-[:edge]->(:node) RETURN a $$) AS (a agtype);

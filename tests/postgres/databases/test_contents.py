@@ -131,6 +131,7 @@ def test_the_owner_can_use_the_extensions_that_need_a_library(preloaded):
     ) == [(2, ["readings", "readings"])]
     assert preloaded.apply(**spec) == []
     assert preloaded.sql(
+        "LOAD '$libdir/plugins/age'",
         "SELECT * FROM cypher('social', $$ CREATE (:P {n: 1})-[:E]->(:P {n: 2}) $$) AS (v agtype)",
         "SELECT n::text FROM cypher('social', $$ MATCH (:P)-[:E]->(b) RETURN b.n $$) AS (n agtype)",
     ) == [("2",)]
