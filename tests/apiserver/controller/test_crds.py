@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -279,6 +280,14 @@ def test_all_samples_pass_a_dry_run(crds: Kubectl, namespace: str) -> None:
 def test_every_sample_is_accepted_and_applied_twice_changes_nothing(crds: Kubectl, namespace: str, path: Path) -> None:
     crds.run("apply", "-n", namespace, "--validate=strict", "-f", path)
     assert crds.run("diff", "-n", namespace, "-f", path) == ""
+
+
+@pytest.mark.core
+def test_resources_of_the_readme_pass_a_dry_run(crds: Kubectl, namespace: str) -> None:
+    blocks = re.findall(r"(?s)```yaml\n(.*?)```", (PROJECT / "README.md").read_text(encoding="utf-8"))
+    flags = ("--validate=strict", "--dry-run=server", "--output=name")
+    accepted = crds.run("apply", "-n", namespace, *flags, "-f", "-", stdin="---\n".join(blocks))
+    assert [name.split(".")[0] for name in accepted.split()] == ["databasecluster", "backupschedule", "restore"]
 
 
 def test_there_are_samples() -> None:
