@@ -309,3 +309,20 @@ def creation_time(backup: Object) -> datetime:
 def creation_order(backup: Object) -> tuple[datetime, str]:
     """Return the sort key that orders Backups and Restores by creation time."""
     return creation_time(backup), backup["metadata"]["name"]
+
+
+def stores_with_losses(context: BackupContext) -> set[str]:
+    """Return the names of the stores that have lost data.
+
+    None of their backups count, because it is not always known which are missing, and the rest may have been altered.
+    """
+    status = status_of(context.cluster_object)
+    return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
+
+
+def shipped_until(context: BackupContext) -> datetime | None:
+    """Return the time up to which a SQLite cluster's changes are in a store that has lost nothing."""
+    sqlite = context.cluster.status.sqlite if context.cluster is not None else None
+    if sqlite is None or sqlite.shipping is None or sqlite.shipping.store in stores_with_losses(context):
+        return None
+    return parse_time(sqlite.shipping.shipped_until)

@@ -9,7 +9,7 @@ from typing import Any
 
 from matriarch.api.cluster.objectives import seconds
 from matriarch.controller.backup import archive_bases
-from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.context import BackupContext, shipped_until, stores_with_losses
 from matriarch.controller.schedule.drill_status import latest
 from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives, exposure
 from matriarch.decide.backup.outcome import is_good_backup, is_unrestorable
@@ -74,7 +74,7 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
         archive = context.cluster.status.wal_archive
         conditions = {condition.type: condition.status for condition in context.cluster.status.conditions}
 
-    lost_stores = _stores_with_losses(context)
+    lost_stores = stores_with_losses(context)
     has_gap = conditions.get(wal_gaps.TYPE) == "False"
     drills = [_drill_measurement(schedule) for schedule in context.schedules]
     schedules_with_drills = [schedule for schedule in context.schedules if "drill" in schedule["spec"]]
@@ -91,6 +91,7 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
         lost=min(lost_stores, default=None),
         schedule=_first_name(context.schedules),
         drill_schedule=_first_name(schedules_with_drills),
+        shipped_until=shipped_until(context),
     )
 
 
@@ -111,15 +112,6 @@ def _has_base_backup(context: BackupContext, lost_stores: set[str]) -> bool:
 
 def _first_name(schedules: Iterable[Object]) -> str | None:
     return min((schedule["metadata"]["name"] for schedule in schedules), default=None)
-
-
-def _stores_with_losses(context: BackupContext) -> set[str]:
-    """Return the names of the stores that have lost data.
-
-    None of their backups count, because it is not always known which are missing, and the rest may have been altered.
-    """
-    status = status_of(context.cluster_object)
-    return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
 
 
 def _drill_measurement(schedule: Object) -> DrillMeasurement | None:

@@ -12,12 +12,19 @@ from matriarch.common.errors import Refused
 from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.common.units import quantity
 from matriarch.controller.backup import store
-from matriarch.controller.backup.context import BackupContext, is_archive_location, is_base, is_pages_location
+from matriarch.controller.backup.context import (
+    BackupContext,
+    is_archive_location,
+    is_base,
+    is_pages_location,
+    shipped_until,
+)
 from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.decide.backup.memory import restore_memory
+from matriarch.decide.backup.objectives import ARCHIVE_DELAY
 from matriarch.jobs.drill_spec import DrillQuery, DrillTask
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.spec import RecoveryTarget, VerifyTask
@@ -125,8 +132,11 @@ def _archived_to(context: BackupContext) -> str | None:
 def archive_behind(context: BackupContext, backup: Object) -> int | None:
     """Return how many seconds the WAL that follows this Backup has been waiting to be archived.
 
-    Return None while the archive is failing or reports no status.
+    Return None while the archive is failing or reports no status. For SQLite, return by how much shipping lags behind
+    an archive without a backlog.
     """
+    if (shipped := shipped_until(context)) is not None:
+        return max(round((context.now - shipped).total_seconds()) - ARCHIVE_DELAY, 0)
     cluster = context.cluster
     if cluster is None or cluster.status.wal_archive is None or not is_base(context, backup):
         return None

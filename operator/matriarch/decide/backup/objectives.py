@@ -59,6 +59,8 @@ class ObjectiveFacts:
     """Whether a backup does not count because it failed to restore."""
     of_members: Exposure | None = None
     """Set for a multi-primary or sharded cluster, which has no archive of its own."""
+    shipped_until: datetime | None = None
+    """The time up to which a SQLite cluster's changes are in an intact store."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,9 +83,10 @@ def exposure(facts: ObjectiveFacts) -> float | None:
         return facts.of_members.seconds
     if facts.archive and facts.archive_works:
         return float(facts.archive_waits + ARCHIVE_DELAY)
-    if facts.covered_until is None:
+    stored_until = max(filter(None, (facts.covered_until, facts.shipped_until)), default=None)
+    if stored_until is None:
         return None
-    return max((facts.now - facts.covered_until).total_seconds(), 0.0)
+    return max((facts.now - stored_until).total_seconds(), 0.0)
 
 
 def check_objectives(facts: ObjectiveFacts) -> Compliance:
@@ -157,6 +160,8 @@ def exposure_cause(facts: ObjectiveFacts) -> str:
         return "WAL waits to be archived, or the objective is below the normal archiving delay of one minute."
     if facts.archive:
         return "WAL is not archived, or the archive has a gap; see the conditions ArchivingWal and WalContinuous."
+    if facts.shipped_until is not None:
+        return "changes are shipped too late; see the condition Shipping and spec.replication.syncIntervalMilliseconds."
     if facts.lost is not None:
         return f"store {facts.lost} has lost data, so none of its backups counts; see the condition StoreIntact."
     if facts.covered_until is None and facts.schedule:
@@ -166,5 +171,5 @@ def exposure_cause(facts: ObjectiveFacts) -> str:
     return (
         f"the newest good backup began at {facts.covered_until:%Y-%m-%dT%H:%M:%SZ}. Back up more often, or "
         "take physical backups to the first of spec.backup.stores, which starts WAL archiving if that store "
-        "is a bucket."
+        "is a bucket. For SQLite, see the condition Shipping instead."
     )
