@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import date
+from datetime import date, datetime
 
 from matriarch.api.cluster.topology import has_members
 from matriarch.api.maintenance import MaintenanceSchedule
@@ -15,9 +15,10 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import window_of
 from matriarch.controller.operations import import_hold, list_for_cluster
-from matriarch.decide.maintenance.plan import ScheduleFacts
+from matriarch.decide.maintenance.plan import SETUP_WAIT, ScheduleFacts
 from matriarch.decide.maintenance.tasks import DEFAULT_PERIODS, REQUEST
 from matriarch.decide.maintenance.window import Window
+from matriarch.decide.objects import condition_of
 from matriarch.decide.operations.holder import MAINTENANCE, Operation, find_holder
 from matriarch.decide.operations.resources import operations_of
 from matriarch.decide.verdict import Verdict
@@ -71,7 +72,18 @@ async def schedule_facts(gathered: Gathered, window: Window, env: Env) -> Schedu
         suspended=bool(schedule.spec.suspend),
         obstacle=gathered.interruption or await _obstacle(schedule, gathered.cluster, env),
         restarts_pending=bool(cluster and cluster.status.rollout and cluster.status.rollout.outdated),
+        setup_pending=await _is_being_set_up(gathered.cluster, env),
     )
+
+
+async def _is_being_set_up(cluster: BackupContext, env: Env) -> bool:
+    if cluster.cluster is None:
+        return False
+    if cluster.now - datetime.fromisoformat(cluster.cluster.metadata.creation_timestamp) > SETUP_WAIT:
+        return False
+    migrations = await list_for_cluster(env, "Migration", cluster.namespace, cluster.name)
+    is_migrated = all(condition_of(migration, "Ready").get("status") == "True" for migration in migrations)
+    return bool(cluster.open) or not is_migrated
 
 
 async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, env: Env) -> Verdict | None:

@@ -12,9 +12,9 @@ from matriarch.common.digests import short_digest
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup import base_backup
 from matriarch.controller.backup.context import BackupContext, is_base, is_finished
-from matriarch.controller.topology.schedules import SCHEDULE_OF
 from matriarch.decide.backup.outcome import can_attempt_restore
 from matriarch.decide.objects import annotations_of, labels_of, rfc3339, status_of
+from matriarch.decide.topology.schedule import SCHEDULE_OF
 from matriarch.kube.client import Object
 from matriarch.resources.backup import SCHEDULE_LABEL, SCHEDULED_FOR
 

@@ -59,6 +59,7 @@ from matriarch.decide.objects import (
 )
 from matriarch.decide.restore.retention_hold import DRILL_FAILED
 from matriarch.decide.sqlite.backup import unsupported_option
+from matriarch.decide.topology.schedule import SCHEDULE_OF
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 from matriarch.resources.backup import SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
@@ -81,7 +82,7 @@ async def reconcile_schedule(key: Key, env: Env) -> float | None:
     unsupported = await _share_with_members(resource, schedule, context, env)
     if context.has_members:
         return await _reconcile_parent(resource, schedule, context, unsupported, env)
-    if parent := schedule.metadata.labels.get(member_schedules.SCHEDULE_OF):
+    if parent := schedule.metadata.labels.get(SCHEDULE_OF):
         env.queue.add_after(Key("BackupSchedule", key.namespace, parent), 2.0)  # it sums up this one's status
     drill = await schedule_drill.read_drill_state(
         resource, schedule, context, env, cron.resumed_at(schedule, context.now)
@@ -223,7 +224,7 @@ def _facts(
 
 def _wants_first_backup(schedule: BackupSchedule, context: BackupContext) -> bool:
     """Restored data gets its first backup from `base_backup`."""
-    is_topology = context.has_members or member_schedules.SCHEDULE_OF in schedule.metadata.labels
+    is_topology = context.has_members or SCHEDULE_OF in schedule.metadata.labels
     return schedule.spec.immediate is not False and not (is_topology or context.own or base_backup.is_missing(context))
 
 

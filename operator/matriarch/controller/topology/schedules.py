@@ -19,12 +19,17 @@ from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import annotations_of, child_metadata, is_owned_by, labels_of, status_of
 from matriarch.decide.topology.backup import PHYSICAL_ONLY
-from matriarch.decide.topology.schedule import drill_record, drill_state, member_schedule_spec, retention_state
+from matriarch.decide.topology.schedule import (
+    SCHEDULE_OF,
+    drill_record,
+    drill_state,
+    member_schedule_spec,
+    retention_state,
+)
 from matriarch.kube.client import Object
 from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import members
 
-SCHEDULE_OF = "matriarch.dev/parent-schedule"
 PARENT_REQUEST = "matriarch.dev/parent-drill"  # on a copy: the last request for a drill that it was given
 MAX_NAME = 44  # a copy's name adds up to four characters
 POLL = 30.0  # seconds; a new member triggers no event for the schedule

@@ -11,7 +11,8 @@ from matriarch.common.progress import duration
 from matriarch.decide.health.assessment import find_problems
 from matriarch.decide.health.cluster import conditions_of
 from matriarch.decide.maintenance.report import TaskResult
-from matriarch.decide.objects import annotations_of, status_of
+from matriarch.decide.objects import annotations_of, labels_of, status_of
+from matriarch.decide.topology.schedule import SCHEDULE_OF
 from matriarch.reports.health import Problem
 from matriarch.reports.insights import Finding
 
@@ -136,7 +137,7 @@ def plan_drills(schedules: Sequence[Object], request: str, annotation: str, acce
         is_recent = last and last["result"] == "Passed" and datetime.fromisoformat(last["finishedAt"]) > accept_since
         if last and (is_recent or (state.get("handled") == request and not state.get("active"))):
             records.append((name, last))
-        elif not status.get("lastSuccess"):
+        elif not status.get("lastSuccess") and last_request != request and not _drill_takes_backup(schedule):
             without_backup.append(name)
         else:
             waiting.append(name)
@@ -144,6 +145,14 @@ def plan_drills(schedules: Sequence[Object], request: str, annotation: str, acce
             if last_request != request and not is_pending and not state.get("active"):
                 to_request.append(name)
     return Drills(tuple(to_request), tuple(waiting), tuple(records), tuple(without_backup))
+
+
+def _drill_takes_backup(schedule: Object) -> bool:
+    """Return whether the schedule has never run, and would take its first backup for a drill."""
+    if SCHEDULE_OF in labels_of(schedule):  # Only the parent's schedule takes backups.
+        return False
+    spec = schedule["spec"]
+    return not status_of(schedule).get("lastRun") and not spec.get("suspend") and spec.get("immediate") is not False
 
 
 def drill_result(name: str, drills: Drills, *, dry_run: bool) -> TaskResult:

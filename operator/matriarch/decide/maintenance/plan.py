@@ -16,6 +16,8 @@ from matriarch.decide.verdict import Verdict
 
 ROLLOUT_WAIT = timedelta(minutes=30)
 """How long after the window opens a run waits for restarts, which would interrupt it."""
+SETUP_WAIT = timedelta(minutes=30)
+"""How long after a cluster's creation a run waits for its tables and its first backup, which the tasks need."""
 MIN_RUN_TIME = timedelta(minutes=2)
 
 
@@ -46,6 +48,8 @@ class ScheduleFacts:
     obstacle: Verdict | None = None
     """Why the cluster cannot be maintained now."""
     restarts_pending: bool = False
+    setup_pending: bool = False
+    """Whether the cluster is younger than SETUP_WAIT, and its first migrations or backups have not finished."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +76,8 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     tasks = due_tasks(facts.periods, facts.completed, opening.day)
     if facts.suspended or opening.end - facts.now < MIN_RUN_TIME or facts.last_window == opening.day or not tasks:
         return SchedulePlan(idle)
+    if facts.setup_pending:
+        return SchedulePlan(Verdict.ready("WaitingForCluster", "Waiting for the new cluster's migrations and backups."))
     if facts.restarts_pending and facts.now - opening.start < ROLLOUT_WAIT:
         return SchedulePlan(Verdict.ready("WaitingForCluster", "Waiting for the cluster's rolling update."))
     return _begin(Run(tasks=tasks, deadline=opening.end, day=opening.day))

@@ -14,6 +14,7 @@ from matriarch.decide.topology.members import COORDINATOR
 
 Status = Mapping[str, Any]
 
+SCHEDULE_OF = "matriarch.dev/parent-schedule"
 _SLOWEST = ("downloadSeconds", "replaySeconds", "checkSeconds", "rtoSeconds", "rpoSeconds")
 
 

@@ -70,6 +70,11 @@ def test_a_run_lets_restarts_go_first_but_not_forever():
     assert plan(OPEN + timedelta(minutes=30), restarts_pending=True).begin is not None
 
 
+def test_only_a_scheduled_run_waits_for_the_setup_of_a_new_cluster():
+    assert plan(setup_pending=True).begin is None
+    assert plan(setup_pending=True, request="analyze").begin is not None
+
+
 def test_a_request_ignores_the_window_but_not_an_obstacle():
     run = plan(CLOSED, request="17 reindex,weekly dry-run", suspended=True).begin
     assert (run.tasks, run.dry_run, run.day) == (select_tasks(["weekly", "reindex"]), True, None)

@@ -105,6 +105,17 @@ def test_a_drill_is_requested_once_and_only_if_none_passed_lately():
     assert (failed.outcome, [each.severity for each in failed.findings]) == ("done", ["critical"])
 
 
+def test_a_schedule_without_a_backup_is_drilled_if_the_drill_takes_one():
+    def plan(spec, status, **metadata):
+        schedule = {"metadata": {"name": "s", **metadata}, "spec": spec, "status": status}
+        return plan_drills([schedule], "ours", "drill", datetime(2026, 6, 15, tzinfo=UTC))
+
+    assert plan({}, {}).request == ("s",)
+    assert plan({}, {"lastRun": "t"}, annotations={"drill": "ours"}).waiting == ("s",)
+    for skipped in (plan({"suspend": True}, {}), plan({"immediate": False}, {}), plan({}, {"lastRun": "t"})):
+        assert skipped.without_backup == ("s",)
+
+
 def test_errors_are_not_extrapolated_over_time_that_was_not_observed():
     store = HistoryStore()
     now = 100 * DAY + 5000
