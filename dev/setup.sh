@@ -24,7 +24,8 @@ export PYTHONPATH=operator:.
 # Entries are package:program or package:file. One that exists already, such as Docker's containerd, is not replaced.
 DEBIAN_PACKAGES="buildah:buildah ca-certificates:/etc/ssl/certs/ca-certificates.crt conntrack:conntrack containerd:ctr
 containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap e2fsprogs:mkfs.ext4 gcc:cc iproute2:tc iptables:iptables kmod:modprobe libc6-dev:/usr/include/stdio.h
-mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs"
+mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs
+curl:curl jq:jq"
 
 # Go's installer uses this folder, which only login shells have on their PATH.
 [ ! -x /usr/local/go/bin/go ] || PATH="/usr/local/go/bin:$PATH"

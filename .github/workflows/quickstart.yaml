@@ -33,8 +33,11 @@ jobs:
         run: |
           make install
           echo "KUBECONFIG=$HOME/.local/state/matriarch/kind-dev.kubeconfig" >>"$GITHUB_ENV"
-      - name: Create a cluster, fail over, back up and restore
-        run: .ci/quickstart
+      - name: Follow the quickstart
+        run: |
+          pipx install .
+          eval "$(make --silent bucket | grep '^export ')"
+          .ci/quickstart
       - name: Run the demo on a new cluster
         run: |
           make cluster-down

@@ -12,12 +12,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from dev.host import PROJECT
+
 if TYPE_CHECKING:
     import asyncpg
 
     Connection = asyncpg.Connection[asyncpg.Record] | Any
 
-MIGRATIONS = Path(__file__).parent / "migrations"
+OVERLAYS = PROJECT / "manifests/codepal"
+MIGRATIONS = OVERLAYS / "production/migrations"
 NEXT_RELEASE = Path(__file__).parent / "next_release"
 """A further migration, which the demo deploys to the running cluster."""
 

@@ -18,7 +18,7 @@ import apsw
 
 from dev.codepal import data, schema
 
-MIGRATIONS = Path(__file__).parent / "sqlite_migrations"
+MIGRATIONS = schema.OVERLAYS / "development/migrations"
 FULL_SIZE = data.Scale()
 
 _JSON_COLUMNS = ("settings", "permissions")

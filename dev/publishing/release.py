@@ -35,7 +35,7 @@ from matriarch import __version__
 LOCAL_REGISTRY = "localhost/matriarch"
 USUAL_PLATFORM = "linux/amd64"
 WHEEL = f"matriarch-{__version__}-py3-none-any.whl"
-SAMPLES = ("manifests/samples", "manifests/flux", "manifests/argocd")
+SAMPLES = ("manifests/samples", "manifests/codepal", "manifests/flux", "manifests/argocd")
 POSTGRES_IMAGES = {"17": "postgres", "18": "postgres-18"}
 
 # Without a dot or a port, container tools would read the host as an account on Docker Hub.

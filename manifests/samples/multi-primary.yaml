@@ -1,6 +1,6 @@
 # Two writers, codepal-w1 and codepal-w2, each with three instances and its own failover. See docs/advanced/writers.md.
-# The table settings are those of CodePal, whose migrations are in dev/codepal/migrations. To deploy them:
-#   kubectl create configmap codepal-migrations $(for d in dev/codepal/migrations/*/; do
+# The table settings are those of CodePal, whose migrations are in manifests/codepal/production/migrations. To deploy them:
+#   kubectl create configmap codepal-migrations $(for d in manifests/codepal/production/migrations/*/; do
 #     echo "--from-file=$(basename $d).sql=${d}migration.sql"; done)
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

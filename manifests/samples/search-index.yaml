@@ -9,7 +9,7 @@ spec:
   cluster: orders
   table: Project
   columns: [name, description, ownerId, visibility, updatedAt]
-  # codepal-security.yaml puts policies on this table. Searches must filter by ownerId and visibility themselves.
+  # CodePal's production overlay puts policies on this table. Searches must filter by ownerId and visibility themselves.
   bypassRowSecurity: true
   target:
     url: https://opensearch.search.svc:9200

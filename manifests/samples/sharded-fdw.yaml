@@ -1,7 +1,7 @@
 # CodePal with the engine fdw. For new clusters, use Citus as in sharded.yaml.
 # A project, its members and its files share a shard. Users and sessions are
 # reference tables. See docs/advanced/fdw.md. Create the ConfigMap from the root of this repository:
-#   kubectl create configmap codepal-migrations $(for m in dev/codepal/migrations/*/; do
+#   kubectl create configmap codepal-migrations $(for m in manifests/codepal/production/migrations/*/; do
 #     echo --from-file=$(basename $m).sql=${m}migration.sql; done)
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

@@ -2,7 +2,7 @@
 # User, which is therefore copied to every shard. The other tables stay on the coordinator.
 # This needs a release from `make release CITUS=1`; see docs/advanced/shards.md.
 # Create the ConfigMap from the root of this repository:
-#   kubectl create configmap codepal-migrations $(for m in dev/codepal/migrations/*/; do
+#   kubectl create configmap codepal-migrations $(for m in manifests/codepal/production/migrations/*/; do
 #     echo --from-file=$(basename $m).sql=${m}migration.sql; done)
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

@@ -21,8 +21,22 @@ from dev.host import CACHE, PROJECT, run, succeeds
 from dev.kubebox.names import Cluster
 
 USER = 65534
-PORTABLE_TOOLS = ("sh", "make", "base64", "cat", "cksum", "dirname", "id", "sleep", "uname")
-SOURCES = (".ci", "bench", "crds", "dev", "helm", "images", "manifests", "operator", "requirements")
+PORTABLE_TOOLS = (
+    "sh",
+    "make",
+    "base64",
+    "cat",
+    "cksum",
+    "cp",
+    "curl",
+    "dirname",
+    "id",
+    "jq",
+    "mkdir",
+    "sleep",
+    "uname",
+)
+SOURCES = (".ci", "bench", "crds", "dev", "docs/start", "helm", "images", "manifests", "operator", "requirements")
 
 # Each stand-in appends its arguments to ~/calls, and keeps just enough state to answer as the real program does.
 DOCKER = """\

@@ -78,6 +78,7 @@ def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -
     wait("the end of all Pods", lambda: not kubectl.list("pod"), timeout=60)
 
 
+@pytest.mark.timeout(900)
 def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
     laptop: Laptop, kube_cluster: KubeCluster, nodes: Nodes, kubectl: Kubectl
 ) -> None:
@@ -100,7 +101,10 @@ def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
     assert operator["status"]["readyReplicas"] >= 1
     assert (laptop.home / "kind-clusters").read_text().split() == ["matriarch-dev"]
 
-    quickstart = laptop.run(".ci/quickstart", timeout=400)
+    # `tests/e2e/quickstart/` runs all steps. These use the bucket, the command and a port-forward.
+    clone = '"$HOME/matriarch"'
+    laptop.add_program("matriarch", f'PYTHONPATH={clone}/operator {clone}/.venv/bin/python -m matriarch.cli.main "$@"')
+    quickstart = laptop.run("sh", "-ec", 'eval "$(make --silent bucket)"; .ci/quickstart 2 4 6', timeout=500)
     assert quickstart.returncode == 0, quickstart.stdout
 
     run_make(laptop, "images", "REFRESH=1", "PACKAGES=first second", "PLATFORM=linux/arm64")

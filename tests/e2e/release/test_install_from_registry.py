@@ -18,7 +18,7 @@ from dev.clusters.install import NAMESPACE
 from dev.host import PROJECT, run
 from dev.kubebox.processes import Processes
 from dev.servers import registry
-from dev.toolchain import programs
+from tests.e2e.codepal.sample import STEPS, new_bucket, user_environment
 from tests.install.local_registry import local_registry
 
 # A successful layer download in the registry's access log. The groups are the client's address and the digest.
@@ -47,11 +47,11 @@ def release(nodes: Nodes, tmp_path: Path) -> Iterator[str]:
 
 
 @pytest.fixture
-def shell(kubectl: Kubectl, tmp_path: Path) -> Callable[[str], str]:
-    """Run a script in `tmp_path`, which has nothing of the checkout but the steps of the quickstart."""
+def shell(kubectl: Kubectl, nodes: Nodes, tmp_path: Path) -> Callable[[str], str]:
+    """Run a script in `tmp_path`, which has nothing of the checkout but the quickstart and the command."""
     shutil.copytree(PROJECT / ".ci", tmp_path / ".ci")
-    kubeconfig = shutil.copy(kubectl.kubeconfig, tmp_path / "kubeconfig")
-    env = {"PATH": f"{programs.BIN}:{os.environ['PATH']}", "HOME": str(tmp_path), "KUBECONFIG": str(kubeconfig)}
+    shutil.copytree(PROJECT / "docs/start", tmp_path / "docs/start")
+    env = user_environment(kubectl, tmp_path) | new_bucket(nodes.s3())
     return lambda script: run("sh", "-ec", script, cwd=tmp_path, env=env, timeout=900)
 
 
@@ -68,30 +68,31 @@ def test_the_quickstart_passes_after_helm_install_and_after_kubectl_apply(
 ) -> None:
     pinned_images = set(shell("tar -xzf dist/samples.tar.gz; grep -v /cli: dist/images.txt").split())
 
-    def quickstart(namespace: str) -> None:
-        shell(f"kubectl create namespace {namespace}; kubectl config set-context --current --namespace {namespace}")
-        shell(".ci/quickstart")
+    def quickstart(overlay: str) -> None:
+        shell(f"rm -rf codepal; .ci/quickstart {STEPS[overlay]}")
         assert {
             container["image"] for pod in kubectl.list("pod") for container in pod["spec"]["containers"]
         } == pinned_images
 
     shell(manual_command("Helm", release) + " --plain-http")
-    quickstart("helm")
+    quickstart("production")
 
     (postgres,) = (pin.partition("@")[0] for pin in pinned_images if "/postgres:" in pin)
     manifest = json.loads(run("skopeo", "inspect", "--raw", "--tls-verify=false", f"docker://{postgres}"))
     log = Processes(nodes.cluster.folder).log(registry.NAME).read_text()
     downloads = set(BLOB_DOWNLOAD.findall(log))
     node_addresses = {
-        pod["status"]["hostIP"] for pod in kubectl.list("pod", "helm") if pod["status"]["phase"] == "Running"
+        pod["status"]["hostIP"]
+        for pod in kubectl.list("pod", "codepal-production")
+        if pod["status"]["phase"] == "Running"
     }
     assert len(node_addresses) > 1
     assert {(address, layer["digest"]) for address in node_addresses for layer in manifest["layers"]} <= downloads
 
-    shell(f"kubectl delete namespace helm; helm uninstall matriarch -n {NAMESPACE}")
+    shell(f"kubectl delete namespace codepal-production; helm uninstall matriarch -n {NAMESPACE}")
     shell("kubectl config set-context --current --namespace default")
     shell("kubectl delete --ignore-not-found -f dist/install.yaml")
     assert kubectl.list("crd") == []
 
     shell(manual_command("kubectl", release))
-    quickstart("kubectl")
+    quickstart("development")

@@ -11,12 +11,11 @@ from dataclasses import dataclass
 from typing import Any
 
 import pytest
-import yaml
 
 from dev.clients.kubectl import Kubectl, Object, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
-from dev.host import PROJECT
+from tests.e2e.codepal.sample import only, render
 
 BUCKET = "e2e-sqlite"
 TIMEOUT = 300.0
@@ -31,21 +30,22 @@ NOTES = "CREATE TABLE notes (text TEXT); INSERT INTO notes VALUES ('first')"
 
 @dataclass(frozen=True)
 class Application:
-    """The sample's Deployment, with Python as its program."""
+    """CodePal's Deployment, with a program that only keeps the database open."""
 
     cluster: Cluster
 
     def deploy(self, **security: int) -> None:
-        name = self.cluster.name
-        text = (PROJECT / "manifests/samples/sqlite.yaml").read_text().replace("notes", name)
-        deployment = next(obj for obj in yaml.safe_load_all(text) if obj["kind"] == "Deployment")
+        objects = render(self.cluster.kubectl, "development", self.cluster.name)
+        deployment = only(objects, "Deployment")
         pod = deployment["spec"]["template"]["spec"]
         pod["securityContext"] |= security
         pod["containers"][0] |= {
             "image": self.cluster.status()["effective"]["image"],
             "command": ["python", "-c", SERVE],
         }
-        self.cluster.kubectl.apply(deployment, namespace=self.cluster.namespace)
+        del pod["containers"][0]["startupProbe"]
+        config_maps = [manifest for manifest in objects if manifest["kind"] == "ConfigMap"]
+        self.cluster.kubectl.apply(*config_maps, deployment, namespace=self.cluster.namespace)
 
     def sql(self, statement: str) -> Any:
         kubectl = self.cluster.kubectl

@@ -5,12 +5,11 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 import pytest
-import yaml
 
 from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource
-from dev.host import PROJECT
 from matriarch.resources.backup import SCHEDULE_LABEL
+from tests.e2e.codepal.sample import only, render
 from tests.e2e.operations import run_drill
 from tests.e2e.sqlite_cluster.application import (
     NOTES,
@@ -82,7 +81,9 @@ def test_mistake_is_undone_and_a_lost_cluster_comes_back(kubectl: Kubectl, names
 
 
 def test_sample_starts_after_its_application_and_drills_its_changes(kubectl: Kubectl, namespace: str) -> None:
-    sample, schedule, _ = yaml.safe_load_all((PROJECT / "manifests/samples/sqlite.yaml").read_text())
+    objects = render(kubectl, "development", "notes")
+    sample = only(objects, "DatabaseCluster")
+    schedule = only(objects, "BackupSchedule")
     spec = sample["spec"] | {"storage": {"size": "300Mi"}, "replication": EVERY_SECOND}
     spec["backup"]["stores"][0]["local"]["size"] = "300Mi"
     # A hibernating cluster has its volume but no Pod, so the application mounts the volume first.

@@ -9,7 +9,7 @@ from pathlib import Path
 import asyncpg
 import pytest
 
-from dev.host import PROJECT
+from dev.codepal.schema import MIGRATIONS, NEXT_RELEASE
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Table
 from matriarch.migrations.deploy import DeployFailed, DeployResult, deploy
@@ -17,7 +17,6 @@ from matriarch.migrations.source import read_migrations
 from matriarch.topology.citus.migration import open_database
 from tests.topology.servers import Servers
 
-CODEPAL = PROJECT / "dev" / "codepal"
 TABLES = (
     Table(name="Project", key="id"),
     Table(name="ProjectFile", key="projectId", unenforced=True),
@@ -46,7 +45,7 @@ TEAMS = """
 
 
 async def test_codepal(servers: Servers, tmp_path: Path) -> None:
-    folder = shutil.copytree(CODEPAL / "migrations", tmp_path / "migrations")
+    folder = shutil.copytree(MIGRATIONS, tmp_path / "migrations")
 
     async def migrate(name: str = "", sql: str = "") -> DeployResult:
         if name:
@@ -80,7 +79,7 @@ async def test_codepal(servers: Servers, tmp_path: Path) -> None:
     with pytest.raises(asyncpg.ForeignKeyViolationError):
         await servers.sql("co", 'DELETE FROM "User"', as_owner=True)
 
-    shutil.copytree(CODEPAL / "next_release", folder, dirs_exist_ok=True)
+    shutil.copytree(NEXT_RELEASE, folder, dirs_exist_ok=True)
     assert len((await migrate("20250901000000_teams", TEAMS)).applied) == 2
     assert await servers.value("co", 'SELECT count(*) FROM "Comment" JOIN "Project" p ON p.id = "projectId"') == 20
     assert await servers.value("co", 'INSERT INTO "Team" DEFAULT VALUES RETURNING id', as_owner=True) == 2

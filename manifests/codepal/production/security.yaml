@@ -1,5 +1,4 @@
-# Security for CodePal in the cluster `orders`: two roles, a tenant policy and an audit trail.
-# Apply it before or after CodePal's migrations. Each table is protected as soon as it exists.
+# Two roles, a tenant policy and an audit trail. Each table is protected as soon as a migration creates it:
 #   kubectl wait --for=condition=TablesProtected mdb/codepal
 #
 # The application names its user in every transaction. Without that, it sees only public projects:
@@ -9,7 +8,7 @@ kind: Database
 metadata:
   name: codepal
 spec:
-  cluster: orders
+  cluster: codepal
   name: app
   rowSecurity:
     - table: Project
@@ -41,7 +40,7 @@ kind: DatabaseRole
 metadata:
   name: analytics-user
 spec:
-  cluster: orders
+  cluster: codepal
   name: analytics_user
   preset: read-only
   bypassRowSecurity: true
@@ -52,6 +51,6 @@ kind: DatabaseRole
 metadata:
   name: backup-user
 spec:
-  cluster: orders
+  cluster: codepal
   name: backup_user
   preset: backup
