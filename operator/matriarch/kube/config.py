@@ -99,12 +99,13 @@ def _in_cluster() -> Connection:
 def _from_kubeconfig(paths: list[Path], context: str | None) -> Connection:
     try:
         from matriarch.kube.kubeconfig import load_context
+
+        kube_context = load_context(paths, context)
     except ModuleNotFoundError as error:
         raise Refused(
-            f"A kubeconfig can't be read without the Python package {error.name}, which Matriarch's images do not"
+            f"This kubeconfig can't be read without the Python package {error.name}, which Matriarch's images do not"
             " contain. In a Pod, mount the service account's token and unset KUBECONFIG."
         ) from None
-    kube_context = load_context(paths, context)
     return Connection(
         server=kube_context.server,
         tls=relax_x509_checks(kube_context.tls) if kube_context.tls else None,

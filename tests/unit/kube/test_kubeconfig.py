@@ -17,7 +17,7 @@ from aiohttp.test_utils import RawTestServer
 from dev.host import PROJECT
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube import config as module
-from matriarch.kube import kubeconfig
+from matriarch.kube import credential_plugin
 from matriarch.kube.client import Kube
 from matriarch.kube.config import connection
 
@@ -156,8 +156,8 @@ def test_a_plugin_without_credentials_is_an_error(tmp_path: Path, script: str, e
 
 
 def test_a_plugin_has_a_time_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(kubeconfig, "_PLUGIN_TIMEOUT", 0.05)
-    monkeypatch.setattr(kubeconfig, "_INTERACTIVE_PLUGIN_TIMEOUT", 0.05)
+    monkeypatch.setattr(credential_plugin, "_PLUGIN_TIMEOUT", 0.05)
+    monkeypatch.setattr(credential_plugin, "_INTERACTIVE_PLUGIN_TIMEOUT", 0.05)
     with pytest.raises(Unavailable):
         connection(config(tmp_path / "config", "a", current="a", exec=plugin("sleep 2; answer late")))
 
