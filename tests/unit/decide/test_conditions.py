@@ -12,9 +12,10 @@ from hypothesis import strategies as st
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.status import OWN_CONDITIONS
 from matriarch.decide.cluster.assessment import LOST_AFTER, STALLED_AFTER, assess
+from matriarch.decide.cluster.conditions import cluster_conditions
 from matriarch.decide.cluster.facts import ClusterSnapshot, Pod, ReplicaFault, SavedState
 from matriarch.decide.cluster.volume_growth import size_text, with_rejected_expansion
-from matriarch.decide.conditions import Condition, cluster_conditions, conditions, readiness_conditions
+from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.ha.lease import Loss
 from matriarch.decide.topology.readiness import MEMBER_FAULTS, MemberFacts, TopologyFacts, topology_conditions
 from matriarch.decide.verdict import Readiness, Verdict

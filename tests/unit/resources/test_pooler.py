@@ -22,8 +22,8 @@ from matriarch.agent.pooler.main import Pooler as Process
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import Unavailable
+from matriarch.decide.cluster.conditions import cluster_conditions
 from matriarch.decide.cluster.facts import ClusterSnapshot, DesiredCluster, Pooler
-from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.postgres.config.hba import render_hba
 from matriarch.postgres.config.parameters import validate

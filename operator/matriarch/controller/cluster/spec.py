@@ -16,8 +16,8 @@ from matriarch.common.units import quantity
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.bootstrap.state import awaited_restore
+from matriarch.decide.cluster.conditions import LOSS_SEEN
 from matriarch.decide.cluster.facts import DesiredCluster, Instance
-from matriarch.decide.conditions import LOSS_SEEN
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.kube.client import Object
 from matriarch.postgres.config import parameters

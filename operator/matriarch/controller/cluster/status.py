@@ -24,20 +24,14 @@ from matriarch.decide.backup import archive_health, recoverable, recovery_point
 from matriarch.decide.cluster import upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.assessment import describe
+from matriarch.decide.cluster.conditions import cluster_conditions, possible_loss
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
 from matriarch.decide.cluster.placement import spread_condition
 from matriarch.decide.cluster.progress import report_interval
 from matriarch.decide.cluster.storage_class import has_no_volumes
 from matriarch.decide.cluster.volume_growth import size_text
-from matriarch.decide.conditions import (
-    Condition,
-    cluster_conditions,
-    common_status,
-    hibernation_conditions,
-    possible_loss,
-    readiness_conditions,
-)
+from matriarch.decide.conditions import Condition, common_status, hibernation_conditions, readiness_conditions
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.verdict import Readiness, Verdict

@@ -1,6 +1,6 @@
 """Summarize a cluster's state in one verdict: whether it serves, what it waits for, and what needs intervention.
 
-`decide/conditions.py` builds the status conditions from that verdict.
+`decide/cluster/conditions.py` builds the status conditions from that verdict.
 """
 
 from __future__ import annotations

@@ -21,9 +21,9 @@ from matriarch.decide.cluster.actions import (
     RestoreLease,
 )
 from matriarch.decide.cluster.certificates import CaRotationStep, CertificatePlan
+from matriarch.decide.cluster.conditions import cluster_conditions
 from matriarch.decide.cluster.facts import Claim, ClusterSnapshot, Ref, SavedState
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import SIZE, START, World, instance_names, new_cluster
 

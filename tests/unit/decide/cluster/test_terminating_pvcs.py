@@ -8,9 +8,9 @@ from datetime import timedelta
 import pytest
 
 from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod
+from matriarch.decide.cluster.conditions import cluster_conditions
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.cluster.terminating_pvcs import must_keep_pod
-from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.ha.lease_changes import set_voters, suspended
 from matriarch.decide.verdict import Readiness
 from tests.unit.support.cluster_world import World, instance_names, new_cluster

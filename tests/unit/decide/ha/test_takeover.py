@@ -12,8 +12,8 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.agent_client import AgentTimeout
 from matriarch.controller.cluster.execute import execute
 from matriarch.decide.cluster.actions import CreateClaim, CreatePod, RecordEvent, TakeOver
+from matriarch.decide.cluster.conditions import cluster_conditions
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.ha import attach, lease_changes, lease_codec, takeover
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, Loss, Promotion
 from matriarch.decide.ha.member import Member

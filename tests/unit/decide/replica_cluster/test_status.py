@@ -9,12 +9,12 @@ import pytest
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.decide.cluster.actions import BeginSwitchover, CreateLease
+from matriarch.decide.cluster.conditions import cluster_conditions
 from matriarch.decide.cluster.facts import (
     ClusterSnapshot,
     Site,
 )
 from matriarch.decide.cluster.plan import decide
-from matriarch.decide.conditions import cluster_conditions
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.replica_cluster.following import initial, promoted
 from matriarch.decide.verdict import Readiness
