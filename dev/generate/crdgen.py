@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from dev.generate.field_descriptions import WithFieldDescriptions
 from matriarch.api.model import GROUP, VERSION, Kind, Resource
 from matriarch.common.errors import Refused
 
@@ -78,7 +79,7 @@ def definition(model: type[Resource]) -> Schema:
 
 def object_schema(model: type[Resource]) -> Schema:
     """The schema of the whole object. Metadata is left to the API server, which allows no rules of ours there."""
-    raw = model.model_json_schema(by_alias=True, mode="validation")
+    raw = model.model_json_schema(by_alias=True, mode="validation", schema_generator=WithFieldDescriptions)
     shared = raw.pop("$defs", {})
     parts = {name: structural(raw["properties"][name], shared, name) for name in ("spec", "status")}
     # A fresh object must not look as if the operator had seen it: kstatus calls an absent observedGeneration healthy.

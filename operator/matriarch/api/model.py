@@ -58,7 +58,7 @@ class Model(BaseModel):
         populate_by_name=True,
         extra="ignore",
         frozen=True,
-        use_attribute_docstrings=True,
+        defer_build=True,  # Most models are parsed only as part of a resource, and need no validator of their own.
     )
     rules: ClassVar[tuple[Rule, ...]] = ()
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import ctypes
+from asyncio import sslproto
 
+_TLS_BUFFER = 32 * 1024  # bytes; two TLS records
 _M_ARENA_MAX = -8
 _libc = ctypes.CDLL(None)
 
@@ -12,6 +14,11 @@ def share_one_heap() -> None:
     """Call this before any thread starts. Otherwise each thread keeps a heap of its own."""
     if hasattr(_libc, "mallopt"):
         _libc.mallopt(_M_ARENA_MAX, 1)
+
+
+def shrink_tls_buffers() -> None:
+    """By default, asyncio allocates a read buffer of 256 KiB for each TLS connection, such as a watch."""
+    sslproto.SSLProtocol.max_size = _TLS_BUFFER
 
 
 async def release_free_memory() -> None:

@@ -1,8 +1,8 @@
 """The entry point of the controller: `python -m matriarch.controller.main`.
 
 The health server and leader election start immediately. The watches and workers start only when this replica becomes
-the leader. Kopf is embedded, and only lists and watches. On SIGTERM the process stops the watches and workers, releases
-the Lease and exits.
+the leader. Kopf is embedded, and only lists and watches. On SIGTERM the process stops the workers, releases the Lease,
+and exits once the watches have ended.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 
 import matriarch.controller.backup.reconcile
@@ -31,6 +31,7 @@ import matriarch.controller.role.reconcile
 import matriarch.controller.schedule.reconcile
 import matriarch.controller.search.reconcile  # noqa: F401 - these register the reconcilers
 from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.heap import share_one_heap, shrink_tls_buffers
 from matriarch.common.logs import configure_logging
 from matriarch.controller import settings as operator_settings
 from matriarch.controller.agent_client import AgentClient
@@ -96,7 +97,7 @@ async def run(
 
 
 async def _run_as_leader(env: Env, leadership: Leadership, stop: asyncio.Event, health: Health) -> None:
-    async with leadership.held():
+    async with AsyncExitStack() as after_release, leadership.held():
         loop = asyncio.get_running_loop()
         roots = [k for k in RECONCILERS if k in KINDS]
 
@@ -112,6 +113,8 @@ async def _run_as_leader(env: Env, leadership: Leadership, stop: asyncio.Event, 
         health.active = True
         stopping = asyncio.create_task(stop.wait(), name="stopping")
         watching = asyncio.create_task(watch(feed, env), name="watching")
+        # Kopf writes nothing, so the standby need not wait for it to stop.
+        after_release.push_async_callback(asyncio.gather, watching, return_exceptions=True)
         working = [
             asyncio.create_task(feed.follow_owned(env.kube, env.settings.watch_namespace or None), name="following"),
             asyncio.create_task(work(env), name="working"),
@@ -130,7 +133,7 @@ async def _run_as_leader(env: Env, leadership: Leadership, stop: asyncio.Event, 
             watching.cancel()
             for part in working:
                 part.cancel()  # all workers must have stopped before the Lease is released
-            await asyncio.gather(*working, watching, return_exceptions=True)
+            await asyncio.gather(*working, return_exceptions=True)
 
 
 def _echo(leadership: Leadership, watched: LeaseWatchState) -> Callable[[], float]:
@@ -167,6 +170,8 @@ async def _main(settings: Settings) -> None:
 
 def main() -> int:
     """Run the controller. Return 0 after SIGTERM, or 1 if a prerequisite is missing or a background task fails."""
+    share_one_heap()
+    shrink_tls_buffers()
     configure_logging()
     most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))  # health checks keep a socket per instance
