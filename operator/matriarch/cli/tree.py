@@ -20,6 +20,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
+from matriarch.cli.startup import skip_needless_validation
 from matriarch.cli.terminal import fail, usage
 from matriarch.common.errors import MatriarchError
 
@@ -118,6 +119,7 @@ class _Group(TyperGroup):
         """Read `help COMMAND…` as `COMMAND… --help`. Options are dropped, since one could take --help as its value."""
         if args[:1] == ["help"]:
             args = [*takewhile(lambda word: not word.startswith("-"), args[1:]), "--help"]
+        skip_needless_validation(self.get_params(ctx))
         return super().parse_args(ctx, args)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
@@ -150,6 +152,10 @@ class _Command(TyperCommand):
         for parameter in self.params:
             if isinstance(parameter, TyperOption):
                 parameter.__class__ = _Option  # Typer has no setting for the class of an option.
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        skip_needless_validation(self.get_params(ctx))
+        return super().parse_args(ctx, args)
 
     def _position_in_sections(self, parameter: Any) -> int:
         if parameter.param_type_name == "argument":
