@@ -376,7 +376,9 @@ def _build(containerfile: Path, context: Path, target: str, name: str, log_name:
         argv = ["docker", "build"]
     else:
         # Unlike BuildKit, buildah runs one stage at a time by default, and needs seconds to find each cached layer.
-        argv = ["buildah", "build", "--isolation", "chroot", "--layers", "--jobs", "8"]
+        argv = ["buildah", "build", "--isolation", "chroot", "--jobs", "8"]
+        if "RUNTIME" not in arguments:  # Steps after the project's code are never reused, so they share one commit.
+            argv.append("--layers")
     for key, value in {**arguments, "BASE": _make_base()}.items():
         argv += ["--build-arg", f"{key}={value}"] if value else []
     say(f"building {name}")
