@@ -202,15 +202,12 @@ hides_warnings(int level)
 	return level > WARNING || level == LOG;
 }
 
+/* A refusal would also fail a restore of a function that has such a level in its SET clause. */
 static bool
 check_log_min_messages(int *newval, void **extra, GucSource source)
 {
 	if (hides_warnings(*newval))
-	{
-		GUC_check_errdetail("Cancelled waits for synchronous replication are detected by their warning, which must be logged.");
-		GUC_check_errhint("Set log_min_messages to warning or lower.");
-		return false;
-	}
+		*newval = WARNING;
 	return next_check == NULL || next_check(newval, extra, source);
 }
 

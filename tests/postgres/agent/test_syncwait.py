@@ -160,11 +160,20 @@ async def test_log_level_cannot_hide_the_warning(one: Member) -> None:
     """This also applies to superusers, because the library sees only messages that are logged."""
     session = await one.connect()
     for level in ("error", "log", "fatal", "panic"):
-        with pytest.raises(asyncpg.InvalidParameterValueError):
-            await session.execute(f"SET log_min_messages = {level}")
+        await session.execute(f"SET log_min_messages = {level}")
+        assert await session.fetchval("SHOW log_min_messages") == "warning"
     for level in ("debug1", "warning"):
         await session.execute(f"SET log_min_messages = {level}")
+        assert await session.fetchval("SHOW log_min_messages") == level
     await session.close()
+
+
+async def test_a_function_may_ask_for_a_level_that_hides_warnings(box: Box) -> None:
+    primary = await box.primary(preload=LIBRARIES)
+    await primary.sql(
+        "CREATE FUNCTION quiet() RETURNS text SET log_min_messages = fatal RETURN current_setting('log_min_messages')"
+    )
+    assert await primary.value("SELECT quiet()") == "warning"
 
 
 async def test_a_start_with_hidden_warnings_overrides_them(box: Box) -> None:
