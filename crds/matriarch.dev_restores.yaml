@@ -773,8 +773,20 @@ spec:
                                         type: string
                                       unenforced:
                                         description: Accepts that unique keys without `key`, and foreign keys to other shards,
-                                          are not enforced across shards.
+                                          are not enforced across shards. This includes future keys, so prefer `unenforcedKeys`
+                                          on Citus.
                                         type: boolean
+                                      unenforcedKeys:
+                                        description: 'Engine `citus`: the only keys that need not be enforced across shards,
+                                          by the name of their constraint or index. A foreign key from an unsharded table
+                                          to this one is `TABLE.NAME`. A Migration that would lose another key stops.'
+                                        maxItems: 200
+                                        type: array
+                                        x-kubernetes-list-type: atomic
+                                        items:
+                                          maxLength: 191
+                                          minLength: 1
+                                          type: string
                                 unlistedTables:
                                   description: 'Engine `citus`: `coordinator` keeps all other tables there, except those that
                                     sharded tables refer to. `reference`, the default, copies them to every shard, where each

@@ -23,8 +23,8 @@ spec:
       tables:
         - {name: Project, key: id}
         # These primary keys are random and lack the shard key, so each bucket enforces them by itself.
-        - {name: ProjectMember, key: projectId, unenforced: true}
-        - {name: ProjectFile, key: projectId, unenforced: true}
+        - {name: ProjectMember, key: projectId, unenforcedKeys: [ProjectMember_pkey]}
+        - {name: ProjectFile, key: projectId, unenforcedKeys: [ProjectFile_pkey]}
 ---
 apiVersion: matriarch.dev/v1alpha1
 kind: Migration

@@ -28,14 +28,22 @@ class Member:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Table:
-    """The settings of one table. The first two options are for sharding, and the others for writers."""
+    """The settings of one table. The first three options are for sharding, and the others for writers."""
 
     schema: str = "public"
     name: str
     key: str | None = None
     unenforced: bool = False
+    unenforced_keys: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
     home_writer: str | None = None
     random_keys: bool = False
+
+    @property
+    def may_lose_keys(self) -> bool:
+        return self.unenforced or bool(self.unenforced_keys)
+
+    def may_lose(self, key_name: str) -> bool:
+        return self.unenforced or key_name in self.unenforced_keys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -40,7 +40,7 @@ from matriarch.migrations import command_tool
 from matriarch.migrations.allowances import allow_advice
 from matriarch.migrations.database import Database, Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed, DeployProgress, deploy
-from matriarch.migrations.drivers.base import JudgesResult
+from matriarch.migrations.drivers.base import JudgesResult, WarnsAboutDeploy
 from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import RehearsedMigration, check_rehearsal, rehearse
@@ -150,6 +150,8 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
         TimingResult(name=migration.name, milliseconds=round(migration.seconds * 1000)) for migration in applied
     )
     warnings = tuple(f"{migration.name}: {warning}" for migration in applied for warning in migration.warnings)
+    if isinstance(database, WarnsAboutDeploy):
+        warnings = (*await database.read_deploy_warnings(), *warnings)
     untouched = count == 0 and not plan.names("Failed")
     report = _report(plan, source, timings=timings, untouched=untouched, deploy_warnings=warnings)
     if error is None:

@@ -123,6 +123,7 @@ class Obstacle:
     unenforced: tuple[str, str] | None = None  # the sharded table, by schema and name, whose `unenforced` accepts it
     parameter: str | None = None  # the PostgreSQL parameter that accepts it, when it is on
     foreign_key: tuple[tuple[str, str], str] | None = None  # the key that it concerns, by table and name
+    key_name: str | None = None  # the entry of that sharded table's `unenforcedKeys` that accepts it
 
 
 class Conversion(Protocol):

@@ -19,8 +19,8 @@ from tests.topology.servers import Servers
 
 TABLES = (
     Table(name="Project", key="id"),
-    Table(name="ProjectFile", key="projectId", unenforced=True),
-    Table(name="ProjectMember", key="projectId", unenforced=True),
+    Table(name="ProjectFile", key="projectId", unenforced_keys=("ProjectFile_pkey",)),
+    Table(name="ProjectMember", key="projectId", unenforced_keys=("ProjectMember_pkey",)),
     Table(name="Comment", key="projectId", unenforced=True),
 )
 SHARDED = "SELECT array_agg(table_name::text ORDER BY 1) FROM citus_tables WHERE citus_table_type = 'distributed'"
@@ -60,7 +60,9 @@ async def test_codepal(servers: Servers, tmp_path: Path) -> None:
         failure = raised.value.failure
         assert (failure.reason, failure.outcome, failure.needs_resolve) == ("DatabaseRefused", "RolledBack", False)
 
-    await servers.start("citus", "co", "s1", tables=tuple(replace(t, unenforced=False) for t in TABLES), buckets=4)
+    await servers.start(
+        "citus", "co", "s1", tables=tuple(replace(t, unenforced=False, unenforced_keys=()) for t in TABLES), buckets=4
+    )
     with pytest.raises(Unavailable):
         await migrate()
     await servers.settle()

@@ -27,7 +27,13 @@ async def read_plan(url, *options):
 
 def planned_tables(plan):
     return tuple(
-        Table(schema=t.get("schemaName", "public"), name=t["name"], key=t["key"], unenforced=t.get("unenforced", False))
+        Table(
+            schema=t.get("schemaName", "public"),
+            name=t["name"],
+            key=t["key"],
+            unenforced=t.get("unenforced", False),
+            unenforced_keys=tuple(t.get("unenforcedKeys", ())),
+        )
         for t in plan["cluster"]["spec"]["replication"]["sharded"]["tables"]
     )
 

@@ -16,6 +16,7 @@ from dev.migration_tools import prisma
 from matriarch.topology.citus.advice import read_differences
 from matriarch.topology.citus.unenforced import default_key_name, placeholder_sql
 from tests.topology.conversion import tenants
+from tests.topology.conversion.board import BOARD
 from tests.topology.conversion.plan_command import edit_prisma_schema, planned_tables, read_plan, run_plan
 from tests.topology.conversion.tenants import create_control, execute
 from tests.topology.servers import Servers
@@ -184,6 +185,50 @@ async def test_small_database_is_sharded_by_its_few_tenants(url):
     assert {table.name: table.key for table in tables} == {"users": "id", "feeds": "owner", "entries": "owner"}
     await execute(url, "INSERT INTO entries SELECT id, owner FROM feeds, generate_series(1, 6000); ANALYZE entries")
     assert [table.name for table in planned_tables(await read_plan(url, "--mode=sharded"))] == ["feeds", "entries"]
+
+
+async def test_proposal_keeps_the_tenants_name_and_accepts_only_ids(url):
+    await execute(url, BOARD)
+    plan = await read_plan(url, "--mode=sharded", "--unenforced")
+    accepted = {table.name: (table.unenforced, table.unenforced_keys) for table in planned_tables(plan)}
+    assert accepted == {"card": (False, ("card_pkey",)), "label": (False, ("label_pkey",))}
+    assert plan["obstacles"] == []
+    assert note_with(plan, "sharded instead").endswith("--table person=team")
+
+
+async def test_chosen_tables_that_lose_a_name_get_a_layout_that_keeps_it(url):
+    await execute(url, BOARD)
+    plan = await read_plan(url, "--mode=sharded", "--table=team=id", "--table=card=team")
+    assert note_with(plan, "subdomain").endswith(": --table card=team")
+
+
+@pytest.mark.parametrize(
+    ("columns", "is_name"),
+    [
+        ("id text PRIMARY KEY", False),
+        ("token text UNIQUE DEFAULT gen_random_uuid(), other uuid UNIQUE, number serial UNIQUE", False),
+        ("name text, UNIQUE (team, name)", False),
+        ("card bigint REFERENCES card, name text, UNIQUE (card, name)", False),
+        ("person int PRIMARY KEY REFERENCES person", False),
+        ("slug text PRIMARY KEY", True),
+        ("invoice_number int UNIQUE", True),
+        ("github_id bigint UNIQUE", True),
+        ("partner int UNIQUE REFERENCES team", True),
+        ("email text, EXCLUDE (lower(email) WITH =)", True),
+    ],
+)
+async def test_proposal_tells_generated_ids_from_names(url, columns, is_name):
+    await execute(
+        url, BOARD.replace(" UNIQUE", "") + f"CREATE TABLE item (team int NOT NULL REFERENCES team, {columns})"
+    )
+    proposed = {table.name for table in planned_tables(await read_plan(url, "--mode=sharded"))}
+    assert proposed == ({"card", "label"} if is_name else {"card", "label", "team", "item"})
+
+
+async def test_nothing_is_proposed_if_every_table_would_lose_a_name(url):
+    await execute(url, "CREATE TABLE users (id serial PRIMARY KEY, email text UNIQUE)")
+    (obstacle,) = (await read_plan(url, "--mode=sharded", "--unenforced"))["obstacles"]
+    assert "--table" in obstacle
 
 
 async def test_table_that_citus_cannot_recreate_is_copied_instead(url):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib
-import shlex
 from dataclasses import replace
 
 from matriarch.controller.topology.home import disconnect_and_drain
@@ -81,32 +80,15 @@ async def test_shard_keys_are_proposed_and_lost_constraints_need_consent(servers
         assert [table.key for table in await read_proposal(session, 12)] == ["id", "customer"]
     await execute(servers, "co", "DROP TABLE region CASCADE; ALTER TABLE customer ADD UNIQUE (name)")
     tables = [{"name": "customer", "key": "id"}, {"name": "orders", "key": "customer"}]
-    for engine in (("--engine", "fdw"), ("--engine", "citus", "--image", "example.com/citus")):
-        replication, obstacles = await plan(servers, "--mode", "sharded", *engine)
+    citus = ("--engine=citus", "--image=example.com/citus", "--table=customer=id", "--table=orders=customer")
+    accepted_by = {("--engine=fdw",): {"unenforced": True}, citus: {"unenforcedKeys": ["customer_name_key"]}}
+    for options, accepted in accepted_by.items():
+        replication, obstacles = await plan(servers, "--mode", "sharded", *options)
         assert (replication["sharded"]["tables"], len(obstacles)) == (tables, 1)
-        replication, obstacles = await plan(servers, "--mode", "sharded", "--unenforced", *engine)
-        assert (replication["sharded"]["tables"], obstacles) == ([tables[0] | {"unenforced": True}, tables[1]], [])
+        replication, obstacles = await plan(servers, "--mode", "sharded", "--unenforced", *options)
+        assert (replication["sharded"]["tables"], obstacles) == ([tables[0] | accepted, tables[1]], [])
     _, obstacles = await plan(servers, "--mode", "sharded", "--table", "Orders=id", "--table", "public.country=iso")
     assert all(any(subject in each for each in obstacles) for subject in ("Orders", "iso"))
-
-
-async def test_the_plan_names_a_layout_that_keeps_a_unique_name(servers):
-    await servers.start("fdw", "co")
-    schema = """
-        CREATE TABLE team (id serial PRIMARY KEY, subdomain text NOT NULL UNIQUE);
-        CREATE TABLE person (id serial PRIMARY KEY, team int REFERENCES team, name text);
-        CREATE TABLE card (id bigserial PRIMARY KEY, team int NOT NULL REFERENCES team, author int REFERENCES person);
-    """
-    await execute(servers, "co", schema)
-    options = ("--mode", "sharded", "--unenforced", "--engine", "citus", "--image", "example.com/citus")
-    notes = (await read_plan(servers.url("co"), *options))["notes"]
-    (note,) = (note for note in notes if "--table" in note and "subdomain" in note)
-    assert any("--table person=team" in each for each in notes)
-
-    advised = await read_plan(servers.url("co"), *options, *shlex.split(note[note.index("--table") :]))
-    sharded = advised["cluster"]["spec"]["replication"]["sharded"]
-    assert ([table["name"] for table in sharded["tables"]], advised["obstacles"]) == (["card"], [])
-    assert not any("subdomain" in each for each in advised["notes"])
 
 
 async def test_every_writer_gets_the_rows_views_and_settings(servers, tmp_path):

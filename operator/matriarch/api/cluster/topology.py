@@ -24,6 +24,7 @@ def has_members(cluster: Mapping[str, Any]) -> bool:
 
 
 Identifier = Annotated[str, Field(min_length=1, max_length=63)]
+KeyName = Annotated[str, Field(min_length=1, max_length=191)]
 TableName = Annotated[str, Field(max_length=127, pattern=r"^[^.]+(\..+)?$")]
 Text = Annotated[str, Field(max_length=1024)]
 WriterName = Annotated[str, Field(max_length=2, pattern=r"^w[1-3]$")]
@@ -69,7 +70,13 @@ class ShardedTable(Model):
     key: Identifier
     """The column whose hash selects the shard. Rows with equal keys share a shard, across tables."""
     unenforced: bool | None = None
-    """Accepts that unique keys without `key`, and foreign keys to other shards, are not enforced across shards."""
+    """Accepts that unique keys without `key`, and foreign keys to other shards, are not enforced across shards.
+    This includes future keys, so prefer `unenforcedKeys` on Citus.
+    """
+    unenforced_keys: Annotated[list[KeyName], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = None
+    """Engine `citus`: the only keys that need not be enforced across shards, by the name of their constraint or index.
+    A foreign key from an unsharded table to this one is `TABLE.NAME`. A Migration that would lose another key stops.
+    """
 
 
 class Sharded(Model):

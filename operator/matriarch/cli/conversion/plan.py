@@ -103,7 +103,7 @@ def plan_conversion(
     elif survey.topology.engine == "citus" and not (options.image or survey.has_citus):
         obstacles.append(f"The new cluster would inherit spec.image, which has no Citus. {_CHOOSE_IMAGE}")
     elif survey.topology.engine == "citus":
-        notes.append(f"If {spec['image']} is from before Matriarch 0.6, rebuild it, or remove unlistedTables.")
+        notes.append(f"If {spec['image']} is from before Matriarch 0.7, rebuild it.")
     return ConversionPlan(
         manifests=[*manifests, restore], cluster=cluster, obstacles=obstacles, notes=notes, changes=survey.changes
     )
@@ -122,6 +122,7 @@ def _replication(topology: Topology, options: PlanOptions) -> Object:
             **({"schemaName": table.schema} if table.schema != "public" else {}),
             "key": table.key,
             **({"unenforced": True} if table.unenforced else {}),
+            **({"unenforcedKeys": list(table.unenforced_keys)} if table.unenforced_keys else {}),
         }
         for table in topology.tables
     ]

@@ -12,7 +12,14 @@ from matriarch.jobs.topology_spec import EngineName, Table, Topology
 from matriarch.kube.client import Object
 from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.hints import GUIDE, TRIGGER_PARAMETER
-from matriarch.topology.citus.review.run import Changes, Review, propose_reference_tables, review_database
+from matriarch.topology.citus.review.run import (
+    Changes,
+    Review,
+    keep_unique_names,
+    propose_reference_tables,
+    review_database,
+)
+from matriarch.topology.citus.rules import keys_to_accept
 from matriarch.topology.conversion.obstacles import default_engine, read_obstacles
 from matriarch.topology.conversion.shard_keys import read_proposal
 from matriarch.topology.engine import Obstacle
@@ -117,22 +124,24 @@ async def survey_database(session: Connection, options: PlanOptions, source: Obj
         home_writer=None if is_sharded else "w1",
     )
     review = Review()
+    proposal_notes: list[str] = []
     if topology.engine == "citus":
         topology = replace(topology, unlisted_tables="coordinator")
+        if not options.tables:
+            tables, proposal_notes = await keep_unique_names(session, topology)
+            topology = replace(topology, tables=tables)
         topology = replace(topology, reference_tables=await propose_reference_tables(session, topology))
         review = await review_database(session, topology)
     found = await read_obstacles(session, topology, whole_server=whole_server)
-    notes = [_ENGINE_NOTES[topology.engine], *review.notes]
+    notes = [_ENGINE_NOTES[topology.engine], *proposal_notes, *review.notes]
     if engine == "fdw" and options.engine is None:
         notes.insert(0, _NO_CITUS_IMAGE)
     if topology.reference_tables:
         notes.append(_REFERENCE_TABLES)
     if options.unenforced:
-        accepted = {obstacle.unenforced for obstacle in found}
         lost = (each for each in found if each.unenforced and each.foreign_key not in review.kept_keys)
         notes += [f"Accepted by --unenforced: {obstacle.message}" for obstacle in lost]
-        tables = (replace(table, unenforced=(table.schema, table.name) in accepted) for table in topology.tables)
-        topology = replace(topology, tables=tuple(tables))
+        topology = _accept_lost_keys(topology, found)
         found = await read_obstacles(session, topology, whole_server=whole_server)
     if options.allow_triggers:
         triggers = [obstacle for obstacle in found if obstacle.parameter == TRIGGER_PARAMETER]
@@ -140,9 +149,10 @@ async def survey_database(session: Connection, options: PlanOptions, source: Obj
         found = [obstacle for obstacle in found if obstacle not in triggers]
     obstacles = [_with_option(obstacle, review) for obstacle in found]
     if is_sharded and not topology.tables:
-        obstacles.append("No table has a key to shard by. Name the tables with --table TABLE=COLUMN.")
+        cause = "Each proposed table would lose a unique name" if listed else "No table has a key to shard by"
+        obstacles.append(f"{cause}. Name the tables with --table TABLE=COLUMN.")
     elif is_sharded and not options.tables:
-        root = topology.tables[0]
+        root = listed[0]
         notes.append(
             f"The proposed tables follow the foreign keys to {root.name}.{root.key}. --table replaces them. Use it on "
             "a database with few rows, because the proposal depends on the tables' sizes."
@@ -162,6 +172,20 @@ async def survey_database(session: Connection, options: PlanOptions, source: Obj
         changes=review.changes,
         has_citus=has_citus,
     )
+
+
+def _accept_lost_keys(topology: Topology, obstacles: Sequence[Obstacle]) -> Topology:
+    """Citus accepts keys by name, and fdw only for a whole table."""
+    key_names = keys_to_accept(obstacles)
+    affected = {obstacle.unenforced for obstacle in obstacles}
+    tables = []
+    for table in topology.tables:
+        name = (table.schema, table.name)
+        if name in key_names:
+            tables.append(replace(table, unenforced_keys=tuple(key_names[name])))
+        else:
+            tables.append(replace(table, unenforced=name in affected))
+    return replace(topology, tables=tuple(tables))
 
 
 def _with_option(obstacle: Obstacle, review: Review) -> str:

@@ -75,7 +75,13 @@ class TopologyView:
             for t in self.multi_primary.tables or ()
         )
         sharded = (
-            Table(schema=t.schema_name or "public", name=t.name, key=t.key, unenforced=bool(t.unenforced))
+            Table(
+                schema=t.schema_name or "public",
+                name=t.name,
+                key=t.key,
+                unenforced=bool(t.unenforced),
+                unenforced_keys=tuple(t.unenforced_keys or ()),
+            )
             for t in self.sharded.tables or ()
         )
         return (*replicated, *sharded)

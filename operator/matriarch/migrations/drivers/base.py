@@ -175,6 +175,12 @@ class JudgesResult(Protocol):
         """Whether `finish_deploy` has work left from an earlier deploy. Changes nothing."""
 
 
+@runtime_checkable
+class WarnsAboutDeploy(Protocol):
+    async def read_deploy_warnings(self) -> tuple[str, ...]:
+        """Return warnings about all that the last deploy has committed, also if it then failed."""
+
+
 async def poll_lock(try_lock: Callable[[], Awaitable[bool]], timeout: float, on_wait: Callable[[], None]) -> None:
     """Poll until the deploy lock is taken. A blocking wait would deadlock with CREATE INDEX CONCURRENTLY."""
     if await try_lock():

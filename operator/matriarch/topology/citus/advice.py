@@ -1,4 +1,4 @@
-"""Report where a Citus cluster differs from one PostgreSQL without an error, for the condition Advice."""
+"""Report where a Citus cluster differs from one PostgreSQL without an error, in Advice and on a Migration."""
 
 from __future__ import annotations
 
@@ -9,45 +9,23 @@ import asyncpg
 
 from matriarch.sql.sessions import Connection
 from matriarch.topology.citus.hints import GUIDE
+from matriarch.topology.citus.lost_keys import LostKey, read_lost_foreign_keys, read_lost_unique_keys, read_shard_keys
 from matriarch.topology.citus.settings import describe_readers, read_setting_readers
-from matriarch.topology.citus.unenforced import MARKER
 from matriarch.topology.engine import Problem
 
 _NAMES_LENGTH = 2200  # for all keys; a condition's message has at most 4096 characters
+_WARNING_NAMES_LENGTH = 600  # A Job's whole result has the same limit.
 _FORWARDING = "Unless unlistedTables is coordinator, also set the parameter citus.propagate_set_commands to local."
-
-# The shard key's column number is part of a stored expression. Unlike column_to_column_name(), this takes no lock.
-_ON_SHARDS = """
-    SELECT logicalrelid::oid, substring(partkey FROM ':varattno ([0-9]+)')::int
-    FROM pg_dist_partition WHERE repmodel = 't' OR partmethod = 'h'
-"""
-# A stored expression lists the bytes of its constants. Searching them takes no lock, unlike pg_get_constraintdef().
-_FOREIGN_KEYS = """
-    SELECT relname, conname FROM pg_constraint JOIN pg_class c ON c.oid = conrelid
-    WHERE contype = 'c' AND coninhcount = 0 AND strpos(conbin::text, $1) > 0 ORDER BY 1, 2
-"""
-# The driver knows oid[], but would look up int[] in each new session, which is slow with many tables.
-_UNIQUE_KEYS = """
-    SELECT c.relname, i.relname
-    FROM unnest($1::oid[], $2::oid[]::int[]) AS sharded (relation, shard_key)
-    JOIN pg_index ON indrelid = relation JOIN pg_class c ON c.oid = indrelid JOIN pg_class i ON i.oid = indexrelid
-    WHERE (indisunique OR indisexclusion) AND NOT i.relispartition
-      AND shard_key <> ALL ((indkey::int2[])[0:indnkeyatts - 1])
-    ORDER BY indisprimary, 1, 2
-"""
 
 
 async def read_advice(coordinator: Connection) -> tuple[Problem, ...]:
-    shard_keys = {row[0]: row[1] for row in await coordinator.fetch(_ON_SHARDS)}
-    return await read_differences(coordinator, shard_keys)
+    return await read_differences(coordinator, await read_shard_keys(coordinator))
 
 
 async def read_differences(session: Connection, shard_keys: Mapping[int, int | None]) -> tuple[Problem, ...]:
-    """`shard_keys` has each sharded table's OID with the number of its key column, or None for a reference table."""
-    marker_bytes = " ".join(map(str, MARKER.encode()))
-    foreign_keys = await session.fetch(_FOREIGN_KEYS, marker_bytes)
-    unique_keys = await session.fetch(_UNIQUE_KEYS, list(shard_keys), list(shard_keys.values()))
-    problems = key_problems([_key_name(*row) for row in foreign_keys], [_key_name(*row) for row in unique_keys])
+    foreign_keys = await read_lost_foreign_keys(session)
+    unique_keys = await read_lost_unique_keys(session, shard_keys)
+    problems = key_problems([key.description for key in foreign_keys], [key.description for key in unique_keys])
     with contextlib.suppress(asyncpg.LockNotAvailableError):  # A migration must not hold up the controller.
         async with session.transaction():
             await session.execute("SELECT set_config('lock_timeout', '200ms', true)")
@@ -76,8 +54,12 @@ def key_problems(foreign_keys: Sequence[str], unique_keys: Sequence[str]) -> lis
     return problems
 
 
-def _key_name(table: str, name: str) -> str:
-    return name if name.startswith(table) else f"{name} of {table}"
+def lost_keys_warning(keys: Sequence[LostKey]) -> str:
+    names = _fit([key.description for key in keys], _WARNING_NAMES_LENGTH)
+    return (
+        f"Because of `unenforced: true`, these new keys are not enforced across shards: {names}. Use `unenforcedKeys` "
+        "instead, to stop a migration that would lose a key."
+    )
 
 
 def _fit(names: Sequence[str], length: int) -> str:

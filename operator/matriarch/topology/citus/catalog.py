@@ -69,7 +69,7 @@ async def read_relations(session: Connection, topology: Topology, *, has_citus: 
             key=shard_key,
             columns=dict(row["columns"]),
             unhashable=tuple(row["unhashable"]),
-            unique_keys=tuple(tuple(key.columns) for key in unique_keys[oid]),
+            unique_keys={key.name: key.columns for key in unique_keys[oid]},
             serials=tuple((use.column_type, use.sequence.printed_name) for use in serials),
             is_partitioned=row["is_partitioned"],
             can_be_sharded=can_be_sharded,

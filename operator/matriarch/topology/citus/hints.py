@@ -26,7 +26,15 @@ _WAYS_OUT = {
         "Leave the shard key out of SET, even if its value is the same. To change it, delete the row and insert it "
         f"again. See {GUIDE}#orms"
     ),
-    r"complex joins are only supported|requires repartitioning": "Join the sharded tables on their shard keys too",
+    r"complex joins are only supported|requires repartitioning": (
+        "Join the sharded tables on their shard keys too, and filter each by the tenant's value"
+    ),
+    r"unique indexes on non-partition columns|cannot create constraint on": (
+        "Include the shard key in a unique key, or name the key and add it to the table's `unenforcedKeys`"
+    ),
+    r"nextval: reached maximum value|nextval\(sequence\) calls in worker nodes": (
+        f"If INSERT ... SELECT draws the id on a shard, read its rows in a WITH query first, as in {GUIDE}#ids"
+    ),
     r"correlated subqueries are not supported": "Write the subquery as a join, or as IN without a correlation",
     r"relation \S+ is not distributed|local table \S+ cannot be joined|change only one copy": (
         f"Read the coordinator's table in a WITH query that also selects random(), as in {GUIDE}#reference-tables"

@@ -25,10 +25,12 @@ from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name
 from matriarch.migrations.steps import StatementGroup, block_code
 from matriarch.sql.sessions import DRIVER_ERRORS
-from matriarch.topology.citus import backfill
+from matriarch.topology.citus import backfill, key_guard
+from matriarch.topology.citus.advice import lost_keys_warning
 from matriarch.topology.citus.catalog import read_relations
 from matriarch.topology.citus.defaults import equal_copies
 from matriarch.topology.citus.hints import way_out
+from matriarch.topology.citus.lost_keys import LostKey, read_lost_keys, unnamed_keys
 from matriarch.topology.citus.nodes import require_registered
 from matriarch.topology.citus.rules import foreign_key_obstacles, refusal
 from matriarch.topology.citus.schema import ForeignKey, Name, adapt_foreign_key, gets_placeholder, sharded_tables
@@ -46,7 +48,7 @@ from matriarch.topology.engine import Members
 
 _ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?(?P<table>{QUALIFIED})"
 _UNIQUE_INDEX = (
-    rf"CREATE UNIQUE INDEX (?:CONCURRENTLY )?(?:IF NOT EXISTS )?(?:{IDENTIFIER} )?"
+    rf"CREATE UNIQUE INDEX (?P<concurrently>CONCURRENTLY )?(?:IF NOT EXISTS )?(?:(?P<name>{IDENTIFIER}) )?"
     rf"ON (?:ONLY )?(?P<table>{QUALIFIED})"
 )
 _FOREIGN_KEY = (
@@ -81,6 +83,7 @@ class CitusDatabase(PostgresDatabase):
         self._members = members
         self._last_migration = ""
         self._is_first_deploy = False  # No table is distributed yet.
+        self._lost_before: set[LostKey] | None = None  # None until a deploy starts
 
     async def start_deploy(self, pending: Sequence[MigrationFile]) -> None:
         self._last_migration = pending[-1].name if pending else ""
@@ -90,8 +93,10 @@ class CitusDatabase(PostgresDatabase):
                 await coordinator.execute(COPY_REFERENCE_TABLES)
                 await set_deploying(coordinator, deploying=True)
                 self._is_first_deploy = not await coordinator.fetchval(_ANY_DISTRIBUTED)
+                self._lost_before = set(await read_lost_keys(coordinator))
+                await key_guard.install(coordinator, self._members.topology)  # The controller may lag behind the spec.
             except asyncpg.PostgresError as error:
-                message = f"Cannot copy the reference tables to a new shard: {safe_error_text(error)}. Try again."
+                message = f"Cannot prepare the shards for the deploy: {safe_error_text(error)}. Try again."
                 raise Unavailable(message, reason=MigrationReason.DATABASE_UNAVAILABLE) from error
 
     async def finish_deploy(self) -> None:
@@ -108,6 +113,17 @@ class CitusDatabase(PostgresDatabase):
             raise Unavailable(f"{message}. Deploy again.", reason=failure.reason) from error
         async with self._members.connect(self._members.topology.members[0]) as coordinator:
             await set_deploying(coordinator, deploying=False)
+
+    async def read_deploy_warnings(self) -> tuple[str, ...]:
+        if self._lost_before is None:
+            return ()
+        topology = self._members.topology
+        async with self._members.connect(topology.members[0]) as coordinator:
+            lost = unnamed_keys(await read_lost_keys(coordinator), topology.tables)
+        newly_lost = [key for key in lost if key not in self._lost_before]
+        for key in newly_lost:
+            log.warning("The key %s is not enforced across shards.", key.description)
+        return (lost_keys_warning(newly_lost),) if newly_lost else ()
 
     async def is_deploy_unfinished(self) -> bool:
         async with self._members.connect(self._members.topology.members[0]) as coordinator:
@@ -141,7 +157,7 @@ class CitusDatabase(PostgresDatabase):
         try:
             async with equal_copies(self._session, statement):
                 await super()._run_outside_transaction(statement)
-        except Refused as error:
+        except (Refused, asyncpg.FeatureNotSupportedError) as error:
             raise _step_error(error, statement.line) from error
 
     async def _judge_step(self, *, is_last: bool) -> None:
@@ -172,7 +188,7 @@ class CitusDatabase(PostgresDatabase):
         await self._allow_unenforced_keys(statement)
         if found := statement.match(_FOREIGN_KEY):
             return await self._adapt_foreign_key(statement, found)
-        unenforced = any(table.unenforced for table in topology.tables)
+        unenforced = any(table.may_lose_keys for table in topology.tables)
         if unenforced and statement.match(rf"{_ALTER_TABLE} DROP CONSTRAINT\b"):  # It may have been left out.
             return _DROP_CONSTRAINT.sub("DROP CONSTRAINT IF EXISTS ", statement.text, count=1)
         return statement.text
@@ -182,10 +198,16 @@ class CitusDatabase(PostgresDatabase):
         topology = self._members.topology
         if not await session.fetchval(_IS_DISTRIBUTED, found["table"]):
             return statement.text
+        table = await self._resolve(found["table"])
+        columns = parse_name(found["columns"], "postgresql")
+        if found["name"]:
+            name = parse_name(found["name"], "postgresql")[0]
+        else:
+            name = default_key_name(table[1], columns, await session.fetchval(_CONSTRAINT_NAMES, found["table"]))
         key = ForeignKey(
-            name=found["name"] or f"({found['columns']})",
-            table=await self._resolve(found["table"]),
-            columns=parse_name(found["columns"], "postgresql"),
+            name=name,
+            table=table,
+            columns=columns,
             target=await self._resolve(found["target"]),
             target_columns=parse_name(found["target_columns"] or "", "postgresql"),
             definition=statement.text,
@@ -198,11 +220,6 @@ class CitusDatabase(PostgresDatabase):
             return adapted
         if not gets_placeholder(key, topology, relations):
             return None
-        if found["name"]:
-            name = parse_name(found["name"], "postgresql")[0]
-        else:
-            taken = await session.fetchval(_CONSTRAINT_NAMES, found["table"])
-            name = default_key_name(key.table[1], key.columns, taken)
         return placeholder_sql(table=key.table, name=name, columns=key.columns, target=key.target)
 
     async def _link(self, table: str, target: str, definition: str) -> ForeignKey:
@@ -217,12 +234,15 @@ class CitusDatabase(PostgresDatabase):
         )
 
     async def _allow_unenforced_keys(self, statement: Statement) -> None:
-        """Let Citus accept a unique key without the shard key, if the statement's table is `unenforced`."""
-        found = statement.match(_ALTER_TABLE) or statement.match(_UNIQUE_INDEX)
+        """Let Citus accept unique keys without the shard key, if the table may have any. See also `key_guard.py`."""
+        index = statement.match(_UNIQUE_INDEX)
+        found = index or statement.match(_ALTER_TABLE)
         if found is None:
             return
-        name = await self._resolve(found["table"])
-        allowed = any(t.unenforced and (t.schema, t.name) == name for t in self._members.topology.tables)
+        table = sharded_tables(self._members.topology, ()).get(await self._resolve(found["table"]))
+        allowed = table is not None and table.may_lose_keys
+        if table and index and index["concurrently"]:  # The guard would fire only after the index is committed.
+            allowed = table.may_lose(parse_name(index["name"], "postgresql")[0] if index["name"] else "")
         await self._session.execute(f"SET citus.allow_unsafe_constraints = {allowed}")
 
     async def _resolve(self, name: str) -> Name:
@@ -251,5 +271,5 @@ def _step_error(error: Exception, line: int | None) -> StepError:
     failure = step_error(error, line=line)
     if getattr(error, "sqlstate", None) in _REFUSALS:
         failure.reason = MigrationReason.DATABASE_REFUSED
-        failure.message += way_out(error)
+    failure.message += way_out(error)
     return failure

@@ -8,7 +8,16 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Table, Topology
 from matriarch.topology.citus.hints import ALLOW_TRIGGERS, TRIGGER_PARAMETER
-from matriarch.topology.citus.schema import ForeignKey, Kind, Name, Relation, crosses_shards, label, sharded_tables
+from matriarch.topology.citus.schema import (
+    ForeignKey,
+    Kind,
+    Name,
+    Relation,
+    crosses_shards,
+    label,
+    qualified_key_name,
+    sharded_tables,
+)
 from matriarch.topology.engine import Obstacle
 
 NOT_SHARDABLE = "TableNotShardable"
@@ -70,14 +79,21 @@ def _table_obstacles(relation: Relation, kind: Kind, table: Table | None) -> Ite
         yield Obstacle(f"Table {shown} has no column {table.key}. Correct its key in spec.replication.sharded.tables.")
     elif table.key in relation.unhashable:
         yield Obstacle(f"The key {table.key} of table {shown} is generated, or cannot be hashed. Choose another.")
-    elif not table.unenforced:
-        for columns in relation.unique_keys:
-            if table.key not in columns:
-                message = (
-                    f"The unique key ({', '.join(columns) or 'an expression'}) of table {shown} cannot be enforced "
-                    f"across shards. Add {table.key} to it, or set `unenforced: true` for the table."
-                )
-                yield Obstacle(message, unenforced=relation.name)
+    else:
+        yield from _unique_key_obstacles(relation, table)
+
+
+def _unique_key_obstacles(relation: Relation, table: Table) -> Iterator[Obstacle]:
+    # If the shard key is unique by itself, adding it would make any other key meaningless.
+    has_row_per_tenant = any(list(columns) == [table.key] for columns in relation.unique_keys.values())
+    fix = "Do not shard the table" if has_row_per_tenant else f"Add {table.key} to it"
+    for name, columns in relation.unique_keys.items():
+        if table.key not in columns and not table.may_lose(name):
+            message = (
+                f"The unique key ({', '.join(columns) or 'an expression'}) of table {label(relation.name)} cannot be "
+                f"enforced across shards. {fix}, or add {name} to the table's `unenforcedKeys`."
+            )
+            yield Obstacle(message, unenforced=relation.name, key_name=name)
 
 
 def _code_obstacles(relation: Relation, kind: Kind) -> Iterator[Obstacle]:
@@ -101,13 +117,17 @@ def foreign_key_obstacles(
     ends = [relations[name] for name in (key.table, key.target) if name in relations]
     unchanged = [r for r in ends if r.name not in sharded and r.name not in pending]
     if target is not None and crosses_shards(key, sharded):
-        if not (table := source or target).unenforced:
+        table = source or target
+        name = key.name if source else qualified_key_name(key.table, key.name)
+        if not table.may_lose(name):
             fix = "Add the shard key to it" if source else f"Shard both tables by one tenant, or unlist {target.name}"
             message = (
-                f"{subject} crosses shards. {fix}. With `unenforced: true` for {table.name}, it is neither checked "
-                "nor cascaded."
+                f"{subject} crosses shards. {fix}. With {name} in the `unenforcedKeys` of {table.name}, it is "
+                "neither checked nor cascaded."
             )
-            yield Obstacle(message, unenforced=(table.schema, table.name), foreign_key=(key.table, key.name))
+            yield Obstacle(
+                message, unenforced=(table.schema, table.name), foreign_key=(key.table, key.name), key_name=name
+            )
     elif staying := [r for r in unchanged if r.kind == "local" and not r.can_be_reference]:
         yield Obstacle(
             f"{subject} cannot be enforced, because {label(staying[0].name)} stays on the coordinator: it has "
@@ -120,14 +140,25 @@ def foreign_key_obstacles(
         yield Obstacle(f"{subject} joins shard keys of different types. Give both the same type.")
 
 
+def keys_to_accept(obstacles: Sequence[Obstacle]) -> dict[Name, list[str]]:
+    """Return the entries of each table's `unenforcedKeys` that would remove obstacles."""
+    names: dict[Name, list[str]] = {}
+    for obstacle in obstacles:
+        if obstacle.unenforced and obstacle.key_name:
+            names.setdefault(obstacle.unenforced, []).append(obstacle.key_name)
+    return names
+
+
 def refusal(obstacles: Sequence[Obstacle]) -> Refused:
-    """Return one error for all obstacles. A status is short, so many that `unenforced` accepts are summarized."""
+    """Return one error for all obstacles. A status is short, so many lost keys are summarized."""
     messages = [obstacle.message for obstacle in obstacles]
-    if len(accepted := [obstacle.unenforced for obstacle in obstacles if obstacle.unenforced]) > 3:
+    lost = keys_to_accept(obstacles)
+    if (count := sum(map(len, lost.values()))) > 3:
+        lists = "; ".join(f"{label(table)}: [{', '.join(names)}]" for table, names in sorted(lost.items()))
         summary = (
-            f"{len(accepted)} unique or foreign keys cannot be enforced across shards. Add the shard key to them in a "
-            "new migration (`matriarch topology plan` prints it for foreign keys), or set `unenforced: true` for "
-            f"{', '.join(sorted(set(map(label, accepted))))}."
+            f"{count} unique or foreign keys cannot be enforced across shards. Add the shard key to them in a new "
+            "migration (`matriarch topology plan` prints it for foreign keys), or add them to the `unenforcedKeys` of "
+            f"{lists}."
         )
-        messages = [summary, *(obstacle.message for obstacle in obstacles if not obstacle.unenforced)]
+        messages = [*(obstacle.message for obstacle in obstacles if not obstacle.unenforced), summary]
     return Refused(" ".join(messages), reason=NOT_SHARDABLE)

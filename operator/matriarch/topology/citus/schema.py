@@ -27,7 +27,7 @@ class Relation:
     key: str | None = None
     columns: Mapping[str, str] = field(default_factory=dict)  # with their types
     unhashable: tuple[str, ...] = ()  # the columns that cannot be a shard key
-    unique_keys: tuple[tuple[str, ...], ...] = ()  # including exclusion constraints
+    unique_keys: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by name, including exclusion constraints
     serials: tuple[tuple[str, str], ...] = ()  # the type and the sequence of each serial column
     is_partitioned: bool = False
     can_be_reference: bool = True  # false with partitions or inheritance, or if another role owns it
@@ -60,6 +60,11 @@ def label(name: Name) -> str:
     return name[1] if name[0] == "public" else ".".join(name)
 
 
+def qualified_key_name(table: Name, key_name: str) -> str:
+    """Return how `unenforcedKeys` names another table's key. The names of constraints are unique only in a table."""
+    return f"{label(table)}.{key_name}"
+
+
 def sharded_tables(topology: Topology, relations: Sequence[Relation]) -> dict[Name, Table]:
     """Return the declared tables, and those that are sharded although the spec does not list them."""
     found = {r.name: Table(schema=r.name[0], name=r.name[1], key=r.key) for r in relations if r.kind == "sharded"}
@@ -83,7 +88,7 @@ def plan_statements(
         message = f"Distributing {label(relation.name)}, table {number} of {len(chosen)}."
         parts[message] = _convert(relation, tables[relation.name], sharded.get(relation.name), topology.buckets)
     # With each new constraint, Citus checks the table's unique keys again.
-    allow_keys = f"SET LOCAL citus.allow_unsafe_constraints = {any(t.unenforced for t in sharded.values())}"
+    allow_keys = f"SET LOCAL citus.allow_unsafe_constraints = {any(t.may_lose_keys for t in sharded.values())}"
     added = [key for key in affected if not crosses_shards(key, sharded) or gets_placeholder(key, topology, relations)]
     parts["Checking foreign keys."] = [allow_keys, *(_add_foreign_key(key, sharded) for key in added)]
     return parts
@@ -138,7 +143,7 @@ def _convert(relation: Relation, kind: Kind, table: Table | None, buckets: int) 
     undistribute = Rebuild(relation.name, f"SELECT pg_catalog.undistribute_table({name})")
     return [
         *([] if relation.kind == "local" else [undistribute]),
-        f"SET LOCAL citus.allow_unsafe_constraints = {table.unenforced}",
+        f"SET LOCAL citus.allow_unsafe_constraints = {table.may_lose_keys}",
         f"SELECT pg_catalog.create_distributed_table({name}, {literal(table.key or '')}, shard_count := {buckets})",
         free_space,
     ]

@@ -58,7 +58,7 @@ def test_a_foreign_key_across_shards_is_refused(foreign_key: ForeignKey) -> None
     "relation",
     [
         Relation(name=("public", "file"), columns={"id": "text"}),
-        Relation(name=("public", "file"), columns={"id": "text", "project": "text"}, unique_keys=(("id",),)),
+        Relation(name=("public", "file"), columns={"id": "text", "project": "text"}, unique_keys={"pkey": ["id"]}),
         Relation(name=("public", "file"), kind="sharded", key="id"),
     ],
 )
@@ -72,7 +72,7 @@ def test_only_new_tables_are_converted() -> None:
         Relation(name=("public", "undeclared"), kind="sharded", key="id"),
         Relation(name=("public", "user"), kind="reference"),
         Relation(name=("public", "partitioned"), can_be_reference=False),
-        Relation(name=("public", "loose"), columns={"id": "text", "project": "text"}, unique_keys=(("id",),)),
+        Relation(name=("public", "loose"), columns={"id": "text", "project": "text"}, unique_keys={"pkey": ["id"]}),
         Relation(name=("other", "file")),
     ]
     pending = pending_tables(TOPOLOGY, relations, [])

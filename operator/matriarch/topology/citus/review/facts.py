@@ -20,7 +20,11 @@ _TABLES = f"""
                AND NOT row_security_active(c.oid) AS is_readable,
            ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnotnull) AS not_null,
            ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attidentity <> ''
-                 AND NOT attisdropped) AS identities
+                 AND NOT attisdropped) AS identities,
+           ARRAY(SELECT attname::text FROM pg_attrdef JOIN pg_attribute ON (attrelid, attnum) = (adrelid, adnum)
+                 WHERE adrelid = c.oid AND EXISTS (
+                     SELECT FROM regexp_matches(adbin::text, ':funcid ([0-9]+)', 'g') m
+                     JOIN pg_proc p ON p.oid = m[1]::oid WHERE proname ~ 'nextval|uuid|ulid|nanoid|random')) AS drawn
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE {USER_TABLE} AND NOT relispartition
 """  # noqa: S608 - made of constants
 
@@ -31,6 +35,7 @@ class TableFacts:
     columns: Mapping[str, str]  # with their types
     not_null: Sequence[str]
     identities: Sequence[str]
+    generated_ids: Sequence[str]  # the columns whose default is random, or comes from a sequence
     unique_keys: Sequence[UniqueKey]
     is_readable: bool  # This session sees all rows.
 
@@ -74,6 +79,7 @@ async def read_facts(session: Connection, topology: Topology) -> SchemaFacts:
             columns=relation.columns,
             not_null=row["not_null"],
             identities=row["identities"],
+            generated_ids=[*row["identities"], *row["drawn"]],
             unique_keys=unique_keys[row["oid"]],
             is_readable=row["is_readable"],
         )

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from matriarch.common.plural import counted
 from matriarch.topology.citus.hints import GUIDE
 from matriarch.topology.citus.review.facts import SchemaFacts
-from matriarch.topology.citus.review.tenant_keys import TenantKey, lossless_tables, parse_options
+from matriarch.topology.citus.review.tenant_keys import (
+    TenantKey,
+    copied_tables_with_tenant,
+    lossless_tables,
+    parse_options,
+)
+from matriarch.topology.citus.review.unique_names import lost_names
 from matriarch.topology.citus.schema import Name, crosses_shards, label
 from matriarch.topology.citus.settings import describe_readers
 
 _MAX_NAMED = 12
-_TEXT_TYPE = re.compile(r"text|character|citext")  # which also matches a qualified name, and an array
 
 _TIME_ZONE = (
     "A session's time zone does not reach the shards. If the application sets one, use "
@@ -28,6 +32,10 @@ _QUERIES = (
 _ACROSS_TENANTS = (
     "Citus refuses a correlated subquery from an unsharded table into a sharded one, such as NOT EXISTS: write a "
     "LEFT JOIN. A queue that is read with SKIP LOCKED across tenants must stay on the coordinator."
+)
+_INSERT_SELECT = (
+    "INSERT ... SELECT within one tenant, as in `WHERE NOT EXISTS`, can draw its id on the shard. An integer id then "
+    f"fails, and a bigint one is far ahead of later rows. Read the rows in a WITH query first; see {GUIDE}#ids."
 )
 _PRISMA = (
     "Prisma: leave the shard key out of the `data` of updates and nested creates. To change a relation that includes "
@@ -44,7 +52,7 @@ def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
     notes = [*_unique_name_notes(facts), *_layout_notes(facts), *_column_notes(facts), _TIME_ZONE]
     if facts.setting_readers:
         notes.append(describe_readers(facts.setting_readers, limit=None))
-    notes += [_QUERIES, _ACROSS_TENANTS]
+    notes += [_QUERIES, _ACROSS_TENANTS, _INSERT_SELECT]
     if facts.uses_prisma:
         notes.append(_PRISMA)
     if facts.uses_django:
@@ -54,13 +62,7 @@ def review_notes(facts: SchemaFacts, keys: Sequence[TenantKey]) -> list[str]:
 
 def _unique_name_notes(facts: SchemaFacts) -> Iterator[str]:
     """A generated ID is unique without its key. A name that people choose is not, so this note comes first."""
-    lost: dict[Name, list[str]] = {}
-    for name in facts.sharded:
-        table = facts.tables[name]
-        for key in table.unique_keys:
-            has_text = not key.columns or any(_TEXT_TYPE.search(table.columns[column]) for column in key.columns)
-            if has_text and not key.is_primary and facts.shard_key(name) not in key.columns:
-                lost.setdefault(name, []).append(f"{label(name)} ({', '.join(key.columns) or key.name})")
+    lost = lost_names(facts)
     if not lost:
         return
     note = (
@@ -78,7 +80,7 @@ def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
             f"These tables are copied to every shard: {copied}. An update of one blocks other writers until it "
             "commits, also on the copied tables that foreign keys link with it."
         )
-    if with_tenant := _copied_tables_with_tenant(facts):
+    if with_tenant := copied_tables_with_tenant(facts):
         yield f"Copied tables that have the tenant can be sharded instead: {_table_options(with_tenant)}"
         nullable = (name for name, column in with_tenant.items() if column not in facts.tables[name].not_null)
         if names := _names(map(label, nullable)):
@@ -90,21 +92,6 @@ def _layout_notes(facts: SchemaFacts) -> Iterator[str]:
         "On sharded, copied and managed tables, Citus refuses some functions in updates, as in "
         "`SET at = coalesce(at, now())` and `DO UPDATE SET at = now()`. Pass such values as parameters."
     )
-
-
-def _copied_tables_with_tenant(facts: SchemaFacts) -> dict[Name, str]:
-    """Return each such table with its column that refers to what a shard key refers to."""
-    keys = [key for key in facts.foreign_keys if len(key.columns) == 1 and key.table in facts.tables]
-    of_shard_keys = (key for key in keys if key.table in facts.sharded and facts.shard_key(key.table) in key.columns)
-    tenants = {(key.target, key.target_columns) for key in of_shard_keys}
-    found = {}
-    for key in keys:
-        table = facts.tables[key.table]
-        if table.kind != "reference" or (key.target, key.target_columns) not in tenants:
-            continue
-        if key.table not in found or key.columns[0] in table.not_null:
-            found[key.table] = key.columns[0]
-    return found
 
 
 def _column_notes(facts: SchemaFacts) -> Iterator[str]:

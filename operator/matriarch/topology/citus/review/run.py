@@ -16,6 +16,7 @@ from matriarch.topology.citus.review.key_sql import migration_sql
 from matriarch.topology.citus.review.notes import review_notes
 from matriarch.topology.citus.review.orms import django_module, prisma_changes
 from matriarch.topology.citus.review.tenant_keys import TenantKey, find_tenant_keys
+from matriarch.topology.citus.review.unique_names import lost_names, tables_that_keep_names
 from matriarch.topology.citus.schema import Name, label
 
 _SAMPLE_ROWS = 100_000  # The plan reads a database that is in use. The migration itself checks all rows.
@@ -36,6 +37,19 @@ class Review:
     changes: Changes = field(default_factory=Changes)
     kept_keys: frozenset[tuple[Name, str]] = frozenset()  # the table and name of each key that the SQL replaces
     notes: tuple[str, ...] = ()
+
+
+async def keep_unique_names(session: Connection, proposal: Topology) -> tuple[tuple[Table, ...], list[str]]:
+    """Return the proposed tables that can be sharded without the loss of a unique name, and notes about the others."""
+    async with session.transaction(isolation="repeatable_read", readonly=True):
+        await session.execute("SET LOCAL search_path = pg_catalog, pg_temp")
+        facts = await read_facts(session, proposal)
+    names = ", ".join(key for keys in lost_names(facts).values() for key in keys)
+    note = (
+        f"The proposal does not shard the tables of these keys, so that they stay unique across tenants: {names}. If "
+        "a key's values are random, you can shard its table with --table."
+    )
+    return tables_that_keep_names(facts), [note] if names else []
 
 
 async def propose_reference_tables(session: Connection, topology: Topology) -> tuple[Table, ...]:

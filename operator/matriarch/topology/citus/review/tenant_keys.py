@@ -116,6 +116,21 @@ def _origins(table: Name, column: str, foreign_keys: Sequence[ForeignKey]) -> li
     return found
 
 
+def copied_tables_with_tenant(facts: SchemaFacts) -> dict[Name, str]:
+    """Return each such table with its column that refers to what a shard key refers to."""
+    keys = [key for key in facts.foreign_keys if len(key.columns) == 1 and key.table in facts.tables]
+    of_shard_keys = (key for key in keys if key.table in facts.sharded and facts.shard_key(key.table) in key.columns)
+    tenants = {(key.target, key.target_columns) for key in of_shard_keys}
+    found = {}
+    for key in keys:
+        table = facts.tables[key.table]
+        if table.kind != "reference" or (key.target, key.target_columns) not in tenants:
+            continue
+        if key.table not in found or key.columns[0] in table.not_null:
+            found[key.table] = key.columns[0]
+    return found
+
+
 def lossless_tables(facts: SchemaFacts, kept: Collection[ForeignKey]) -> list[Name]:
     """Return the listed tables that can be sharded without the loss of a key, other than that of a row's own id."""
     sharded = {name: table for name, table in facts.sharded.items() if not _loses_unique_key(name, facts)}
