@@ -8,6 +8,8 @@ import signal
 import time
 from dataclasses import replace
 
+import pytest
+
 from matriarch.postgres.standby_names import render_names
 from tests.postgres.pgbox import eventually
 from tests.topology.pglogical.helpers import EVENTS, Load, converge, start, writing
@@ -73,3 +75,23 @@ async def test_without_the_durable_trigger_a_failover_loses_incoming_rows(server
         await servers.settle()
     await converge(servers)
     assert load.acknowledged - {token for (token,) in await servers.sql("w2", "SELECT token FROM events")}
+
+
+async def test_a_failover_repeats_no_id_that_an_open_transaction_has_logged(servers: Servers) -> None:
+    """Unlike a coordinator, a writer commits the row itself, and so waits until its standby has the sequence."""
+    insert = "INSERT INTO events (token) VALUES ('a') RETURNING id"
+    await start(servers, EVENTS)
+    await add_standby(servers, "w1")
+    slow = await servers.client("w1")
+    quick = await servers.client("w1")
+    try:
+        await slow.execute(f"BEGIN; {insert}")
+        acknowledged = await quick.fetchval(insert)
+        await servers.standbys["w1"].server.following.cut_stream()
+        with pytest.raises(TimeoutError):
+            await quick.fetchval(insert, timeout=1)
+        await servers.fail_over("w1")
+    finally:
+        slow.terminate()
+        quick.terminate()
+    assert await servers.value("w1", insert, as_owner=True) > acknowledged
