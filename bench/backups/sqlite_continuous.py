@@ -16,6 +16,7 @@ import json
 import os
 import random
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -143,7 +144,8 @@ def measure(contender: Contender, original: Path, folder: Path, interval: int, s
         return new
 
     with contextlib.closing(_connect(database)) as application:
-        alone = commits_per_second(application, seconds / 3)
+        os.sync()  # The first checkpoint would otherwise write the whole copy.
+        alone_before = commits_per_second(application, seconds / 6)
         with _running(contender, folder, interval) as process:
             next_files(set())
             known = set(store.glob(contender.changes))
@@ -161,16 +163,21 @@ def measure(contender: Contender, original: Path, folder: Path, interval: int, s
             end = time.time()
             times = [file.stat().st_mtime for file in store.glob(contender.changes)]
             stored_at = sorted(at for at in times if at > start)
-            return Measurement(
-                name=contender.name,
-                megabytes=round(original.stat().st_size / 1e6),
-                bytes_per_row=bytes_per_row,
-                idle_cpu_percent=round(100 * (before_writes - before_idle) / (seconds / 3), 2),
-                busy_cpu_percent=round(100 * (_cpu_seconds(process.pid) - before_writes) / seconds, 1),
-                busy_mib=_peak_mib(process.pid),
-                longest_gap_seconds=round(max(b - a for a, b in pairwise([start, *stored_at, end]))),
-                throughput_ratio=round(beside / alone, 2),
-            )
+            after_writes = _cpu_seconds(process.pid)
+            peak_mib = _peak_mib(process.pid)
+        # A baseline on both sides cancels a drift in the machine's speed.
+        alone_after = commits_per_second(application, seconds / 6)
+    say(f"commits per second: {alone_before:.0f} before, {beside:.0f} with {contender.name}, {alone_after:.0f} after")
+    return Measurement(
+        name=contender.name,
+        megabytes=round(original.stat().st_size / 1e6),
+        bytes_per_row=bytes_per_row,
+        idle_cpu_percent=round(100 * (before_writes - before_idle) / (seconds / 3), 2),
+        busy_cpu_percent=round(100 * (after_writes - before_writes) / seconds, 1),
+        busy_mib=peak_mib,
+        longest_gap_seconds=round(max(b - a for a, b in pairwise([start, *stored_at, end]))),
+        throughput_ratio=round(beside / statistics.mean([alone_before, alone_after]), 2),
+    )
 
 
 class _ListedDirectory(LocalDirectory):
