@@ -1,6 +1,7 @@
 """Measure the write outage after each kind of fault, and check that no acknowledged write is lost.
 
     python3 bench/failover.py --fault postmaster-kill --runs 10
+    python3 bench/failover.py --production --fault postmaster-kill --fault pod-delete --fault switchover --runs 5
     python3 bench/failover.py --fault all --runs 10 --peer patroni --peer-settings both
     python3 bench/failover.py --peer cloudnative-pg --peer-manifest cnpg-1.30.0.yaml --peer-image IMAGE --footprint 60
     python3 bench/failover.py --table
@@ -12,11 +13,14 @@ longest gap between consecutive acknowledgements over all clients, from the faul
 is then looked up in the database. A fifth client writes through a new connection every 200 ms, and its outage is
 reported separately; `--idle` and `--peer-clusters` omit it. A fault is undone after 120 s without a write.
 
+`--production` alternates between that bare cluster and manifests/samples/cluster-production.yaml, which has a WAL
+archive, a recent backup and recycled WAL files. Its clients use `pooler-uri`.
+
 CloudNativePG is installed from its release manifest and an image in the local container engine, and removed afterwards.
 Its agent is PID 1, so `agent-kill` is skipped for it.
 
 Progress goes to stderr. The last line of stdout is a JSON object for the last fault, in which `peer` has the peer's
-results and `error` explains an aborted run.
+results, or with `--production` the bare cluster's, and `error` explains an aborted run.
 """
 
 from __future__ import annotations
@@ -43,6 +47,7 @@ from bench.availability import parallel_series
 from bench.availability.faults import FAULTS, REQUIRED
 from bench.availability.footprint import measure_footprint
 from bench.availability.placement import OPERATOR, place_operator, placements
+from bench.availability.production import ProductionSample
 from bench.availability.records import Record, by_fault, markdown, parse, readable, summary
 from bench.availability.runs import Bench
 from bench.availability.series import Series, interleave
@@ -78,6 +83,7 @@ def parser() -> argparse.ArgumentParser:
     cli.add_argument("--operator", choices=OPERATOR, default="any", help="whether it runs on the faulty node")
     cli.add_argument("--pooler", action="store_true", help="the clients go through the cluster's pooler")
     cli.add_argument("--archive", action="store_true", help="the cluster archives its WAL, to an S3 server beside it")
+    cli.add_argument("--production", action="store_true", help="the production sample, paired with a bare cluster")
     cli.add_argument(
         "--idle",
         type=float,
@@ -204,6 +210,33 @@ def measure_matriarch(kube_cluster: KubeCluster, args: argparse.Namespace, logs:
     measure(Series(bench, contender.recover, "matriarch", settings, revision(), args.records, records), args)
 
 
+def measure_production(
+    kube_cluster: KubeCluster, args: argparse.Namespace, logs: Path, records: list[Record], bare_records: list[Record]
+) -> None:
+    """Inject each fault into a bare cluster and then into the production sample, so that both meet the same noise."""
+    bare = Matriarch(kube_cluster, args.namespace, args.cluster)
+    bare.prepare()
+    sample = ProductionSample(kube_cluster, f"{args.namespace}-production")
+    sample.prepare()
+    nodes = kube_cluster.nodes
+    bare_bench = Bench(bare.cluster, nodes, logs / "bare", new_connections=True)
+    sample_bench = Bench(sample.cluster, nodes, logs / "production", through=sample.database, new_connections=True)
+    pair = (
+        Series(bare_bench, bare.recover, "matriarch", "", revision(), args.records, bare_records),
+        Series(sample_bench, sample.recover, "matriarch", "production", revision(), args.records, records),
+    )
+    try:
+        for fault in interleave(dict.fromkeys(selected_faults(args.fault), args.runs)):
+            if time_limit_reached(args):
+                break
+            for series in pair:
+                for each in pair:  # A node's fault reaches both clusters.
+                    each.bench.prepare(None)
+                series.run(fault)
+    finally:
+        sample.remove()
+
+
 @contextlib.contextmanager
 def peer_installed(kube_cluster: KubeCluster, args: argparse.Namespace) -> Iterator[str]:
     """Provide what the peer's clusters need, and yield the image of their instances."""
@@ -314,6 +347,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
             print("a pooler's fault chooses its own node, and the peer has no pooler", file=sys.stderr)
             return 2
         args.pooler = True
+    variations = (args.peer, args.pooler, args.archive, args.idle, args.footprint, args.each_node, args.resume)
+    if args.production and (any(variations) or args.operator != "any"):
+        print("--production compares two fixed set-ups: choose only faults of the primary, and runs", file=sys.stderr)
+        return 2
     if args.table:
         return print_table(args.records)
     matriarch_runs: list[Record] = []
@@ -323,7 +360,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
             installation.read_manifest(args.peer_manifest)  # refuse a wrong file before the long runs
         kube_cluster = kubernetes(args.name)
         logs = Path(tempfile.mkdtemp(prefix="failover-"))
-        if not args.only_peer:
+        if args.production:
+            measure_production(kube_cluster, args, logs, matriarch_runs, peer_runs)
+        elif not args.only_peer:
             measure_matriarch(kube_cluster, args, logs / "matriarch", matriarch_runs)
         if args.peer:
             with peer_installed(kube_cluster, args) as image:
@@ -338,7 +377,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     # The faults are interleaved, so an abort affects the results of all of them.
     for result in summaries(matriarch_runs, peer_runs) or [{}]:
         print(json.dumps({**result, **ended.why}))
-    return ended.code or int(any(run.lost or not run.back or not run.healed for run in matriarch_runs))
+    own_runs = [run for run in (*matriarch_runs, *peer_runs) if run.product == "matriarch"]
+    return ended.code or int(any(run.lost or not run.back or not run.healed for run in own_runs))
 
 
 if __name__ == "__main__":

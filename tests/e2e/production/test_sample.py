@@ -1,16 +1,11 @@
-"""The production sample works as it is. Only the store's endpoint, the Secrets and the time of maintenance are set."""
-
-import base64
-import os
+"""The production sample works as it is. Only the store's address, the Secrets and the time of maintenance are set."""
 
 import pytest
-import yaml
 
+from bench.availability.production import ProductionSample
 from dev.clients.kubectl import has_condition, wait
-from dev.clients.product import Cluster, Database
-from dev.host import PROJECT
 from matriarch.common.units import quantity
-from tests.e2e.operations import maintenance_window, pick_replica, run_drill, run_maintain
+from tests.e2e.operations import pick_replica, run_drill, run_maintain
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -18,37 +13,20 @@ TIMEOUT = 420
 ALLOCATABLE = {"cpu": "1500m", "memory": "2560Mi"}  # of 2 CPUs and 4 GiB, after the kubelet's reserve and DaemonSets
 
 
-def secret_manifest(name, **data):
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
-
-
 def total_requests(pod_spec, resource):
     return sum(quantity(container["resources"]["requests"][resource]) for container in pod_spec["containers"])
 
 
 def test_the_production_sample(kube_cluster, kubectl, namespace):
-    sample = PROJECT / "manifests/samples/cluster-production.yaml"
-    manifests = {obj["kind"]: obj for obj in yaml.safe_load_all(sample.read_text())}
-    s3 = kube_cluster.s3()
-    store = manifests["DatabaseCluster"]["spec"]["backup"]["stores"][0]["s3"]
-    store["endpoint"] = s3.endpoint
-    del store["region"]
-    s3.make_bucket(store["bucket"])
-    manifests["MaintenanceSchedule"]["spec"]["window"] = maintenance_window(is_open=False)
-    kubectl.apply(
-        secret_manifest("orders-s3", ACCESS_KEY_ID=s3.access_key, SECRET_ACCESS_KEY=s3.secret_key),
-        secret_manifest("orders-encryption", key=base64.b64encode(os.urandom(32)).decode()),
-        *manifests.values(),
-        namespace=namespace,
-    )
-    cluster = Cluster(kubectl, namespace, "orders")
+    sample = ProductionSample(kube_cluster, namespace)
+    manifests = sample.apply()
+    cluster = sample.cluster
     cluster.wait_ready(timeout=TIMEOUT)
     for name in ("PoolerAvailable", "ArchivingWal"):
         wait(name, lambda name=name: has_condition(cluster.get(), name), timeout=TIMEOUT, show=cluster.describe)
     assert len({cluster.node_of(f"orders-{n}") for n in (1, 2, 3)}) == 3
 
-    uri = cluster.credentials()["pooler-uri"]
-    pooled = Database(uri, kubectl.resolve(uri))
+    pooled = sample.database()
     pooled.execute("CREATE TABLE item AS SELECT generate_series(1, 1000) AS id")
     assert pooled.value("SELECT version FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "TLSv1.3"
 
