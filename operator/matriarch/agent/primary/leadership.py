@@ -29,6 +29,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import standby_names
 from matriarch.decide.instance import sync_commit_overrides, xid_age
+from matriarch.decide.topology.members import COORDINATOR
 from matriarch.postgres.conninfo import slot_name
 from matriarch.postgres.standby_names import combine_quorums
 
@@ -339,6 +340,11 @@ class Leadership:
             instance.primary.xid_age_warnings = ()
             self._next["synchronous_commit overrides"] = boottime() + 2 * SECOND
             return
+        if config.superuser_access and instance.env.cluster.endswith(f"-{COORDINATOR}"):
+            from matriarch.topology.coordinator_sequences import advance_after_recovery  # Other agents save the memory.
+
+            instance.gate.reason = "the sequences are being advanced past the shards' ids"
+            await advance_after_recovery(instance.server.handle.sessions.new, config.database, config.owner)
         if not lease.opened:
             if not self.bootstrapped:
                 await self._bootstrap()
