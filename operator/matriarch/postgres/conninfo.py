@@ -22,6 +22,7 @@ SERVICE_FILE = "pg_service.conf"
 
 SLOT_PREFIX = "matriarch_"
 SITE_SLOT_PREFIX = "matriarch_site_"  # slots that keep WAL for replica clusters
+SEARCH_SLOT_PREFIX = "matriarch_search_"  # the logical slots of SearchIndexes
 
 _PARAMETER = re.compile(r"\s*(\w+)\s*=\s*(?:'((?:\\.|[^\\'])*)'|(?!')((?:\\.|[^\\\s])*))\s*", re.DOTALL | re.ASCII)
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from matriarch.common.digests import short_digest
+from matriarch.postgres.conninfo import SEARCH_SLOT_PREFIX
 
 STREAMING = "Streaming"
 COPYING = "Copying"
@@ -27,7 +28,7 @@ class Source:
     @property
     def slot(self) -> str:
         """The name of the slot, of the publication, and of the login that has REPLICATION."""
-        return "matriarch_search_" + short_digest(self.resource, length=12)
+        return SEARCH_SLOT_PREFIX + short_digest(self.resource, length=12)
 
     @property
     def reader(self) -> str:

@@ -339,3 +339,13 @@ async def test_a_demotion_waits_until_logical_slots_are_dropped(sites: tuple[Sit
     assert "the logical slots cdc cannot move" in home.instance.report.site["message"]
     await home.member.sql("INSERT INTO t VALUES (1)")
     assert home.api.state.mode == "alone"
+
+
+async def test_a_demotion_continues_once_the_operator_has_dropped_a_search_slot(sites: tuple[Site, Site]) -> None:
+    home, _ = sites
+    await home.member.sql("SELECT pg_create_logical_replication_slot('matriarch_search_1', 'pgoutput')")
+    home.configure_replica(enabled=True)
+    await eventually(lambda: "promotion" in home.instance.report.site, "a report", within=30)
+    assert home.instance.report.site["promotion"] == "wait"
+    await home.member.sql("SELECT pg_drop_replication_slot('matriarch_search_1')")
+    await eventually(lambda: home.api.state.mode == "follow", "demoted", within=40)

@@ -32,7 +32,7 @@ from matriarch.decide.instance import disk_space
 from matriarch.decide.replica_cluster import designation, following, promotion, source
 from matriarch.decide.replica_cluster import token as tokens
 from matriarch.decide.replica_cluster.token import Token
-from matriarch.postgres.conninfo import STREAM_ROLE
+from matriarch.postgres.conninfo import SEARCH_SLOT_PREFIX, STREAM_ROLE
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.postgres.timeline import WalPosition
 
@@ -47,6 +47,8 @@ MAX_SITE_LAG = 128 << 20
 """The most bytes of WAL that another site may lag when a demotion starts."""
 DEMOTION_RETRY_DELAY = 60 * SECOND
 """How long clients are served after a failed demotion before the next attempt."""
+SLOT_RETRY_DELAY = 5 * SECOND
+"""The check for logical slots disturbs no client, so it is repeated sooner."""
 
 
 async def change(instance: Instance, derive: Derive) -> LeaseState:
@@ -182,11 +184,14 @@ class Demotion:
         Between the shutdown and the swap, only another swap can restore its authority. A write with an unknown outcome
         can therefore never publish a token for a cluster that continued writing.
         """
+        retry_delay = SLOT_RETRY_DELAY
         try:
+            await self._check_logical_slots()
+            retry_delay = DEMOTION_RETRY_DELAY
             await self._demote()
         except MatriarchError:
             # Counted from the failure, so that clients are served in between.
-            self._not_before = boottime() + DEMOTION_RETRY_DELAY
+            self._not_before = boottime() + retry_delay
             raise
 
     async def _demote(self) -> None:
@@ -194,7 +199,6 @@ class Demotion:
         lease = self._instance.lease
         assert lease is not None
         await self._check_source(lease)
-        await self._check_logical_slots()
         await self._check_site_lag()
         log.warning("demoting this cluster, as requested by spec.replica.enabled")
         # Do most of the work while clients can still write.
@@ -277,12 +281,16 @@ class Demotion:
         """
         instance = self._instance
         names = await instance.server.logical.all_slot_names()
-        if names:
+        if user_slots := [name for name in names if not name.startswith(SEARCH_SLOT_PREFIX)]:
             reason = (
-                f"the logical slots {', '.join(names)} cannot move to another site: stop their consumers and "
+                f"the logical slots {', '.join(user_slots)} cannot move to another site: stop their consumers and "
                 "drop the slots; the consumers must start over there"
             )
             instance.report.site |= {"promotion": "refuse", "message": reason}
+            raise Unavailable(reason)
+        if names:
+            reason = f"the operator has yet to drop the slots {', '.join(names)}; drop any that has no SearchIndex"
+            instance.report.site |= {"promotion": "wait", "message": reason}
             raise Unavailable(reason)
         passive = instance.config.nonvoting if instance.config is not None else ()
         for name in instance.other_instances:
