@@ -50,6 +50,9 @@ def objects(blueprint: Blueprint, cache: Cache, password: str, keys: Mapping[str
     }
     service = {"selector": {CACHE_OF: blueprint.name}, "ports": [{"name": "redis", "port": PORT, "targetPort": PORT}]}
     digest = short_digest(repr(sorted(server.items())))
+    if blueprint.cluster.is_replica:
+        # A change of role replaces the Pod, because writes at the other site invalidate no keys here.
+        digest = short_digest(f"{digest} replica")
     manifests = [
         _secret(blueprint, server_secret_name(blueprint.name), server),
         _secret(blueprint, name(blueprint.name), client),

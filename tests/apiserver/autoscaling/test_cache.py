@@ -6,6 +6,7 @@ from matriarch.controller.cache import reconcile_cache
 from matriarch.controller.env import MANAGER
 from matriarch.resources.cache import FOLDER
 from tests.apiserver.cluster_world import cluster_world
+from tests.specs.api_manifests import REPLICA
 
 __all__ = ["cluster_world"]
 
@@ -51,3 +52,13 @@ async def test_a_new_probe_does_not_empty_the_cache(cluster_world):
     released = await world.kube.apply(released, manager=MANAGER)
     await reconcile_cache(world.key, world.env)
     assert (await world.get("Deployment", "orders-cache"))["spec"]["template"] == released["spec"]["template"]
+
+
+async def test_a_promotion_replaces_the_cache(cluster_world):
+    world = cluster_world
+    await world.create(cache={}, replica=REPLICA)
+    await reconcile_cache(world.key, world.env)
+    before = await world.get("Deployment", "orders-cache")
+    await world.change(replica=REPLICA | {"enabled": False, "promotion": "forced"})
+    await reconcile_cache(world.key, world.env)
+    assert (await world.get("Deployment", "orders-cache"))["spec"]["template"] != before["spec"]["template"]
