@@ -208,6 +208,16 @@ async def test_an_index_is_ready_on_a_replica_cluster(search):
     assert status_and_reason(await search.get(), "Ready") == ("True", "ClusterIsReplica")
 
 
+async def test_the_time_as_a_replica_cluster_is_no_lag(search):
+    await search.patch({"spec": {"replica": REPLICA}}, "DatabaseCluster", "orders")
+    await search.create()
+    await search.reconcile()
+    search.world.env.clock_offset.seconds += 3600
+    await search.patch({"spec": {"replica": {"enabled": False, "promotion": "forced"}}}, "DatabaseCluster", "orders")
+    await search.reconcile()
+    assert METRICS.search_indexes[search.world.namespace, "orders", "items"]["matriarch_search_lag_seconds"] == 0
+
+
 async def test_other_kinds_of_clusters_are_refused(search):
     await search.world.create("DatabaseCluster", "small", {"engine": "sqlite", "storage": {"size": "1Gi"}})
     await search.world.create_cluster(

@@ -64,6 +64,8 @@ def next_status(resource: Object, observed: Observed, now: datetime) -> Object:
     slot = observed.slot
     if worker.lag_seconds is not None and verdict.reason == STREAMING:
         since = rfc3339(now - timedelta(seconds=worker.lag_seconds)) if worker.lag_seconds else None
+    elif verdict.reason == "ClusterIsReplica":
+        since = None  # Otherwise a promotion would report the whole time as a replica cluster as lag.
     else:
         since = index.status.behind_since or rfc3339(now)
     rejected = index.status.rejected_documents if worker.rejected is None else worker.rejected
