@@ -6,11 +6,16 @@ import json
 import os
 import subprocess
 import sys
+import uuid
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from dev.clients.kubectl import Object
+import pytest
+
+from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster
+from tests.e2e.fixtures import Operator
 
 
 @dataclass(frozen=True)
@@ -36,3 +41,22 @@ class Sites:
         assert process.returncode == (1 if refused else 0)
         assert not refused or f"[{refused}]" in errors
         return dict(json.loads(output or "{}"))
+
+
+@pytest.fixture
+def other_namespace(kubectl: Kubectl, operator: Operator) -> Iterator[str]:
+    name = f"west-{uuid.uuid4().hex[:6]}"
+    kubectl.run("create", "namespace", name)
+    yield name
+    kubectl.run("delete", "databasecluster", "--all", "-n", name, "--ignore-not-found", timeout=120)
+    kubectl.run("delete", "namespace", name, "--wait=false")
+
+
+def replica_spec(other: Cluster, *, enabled: bool) -> Object:
+    return {"enabled": enabled, "source": {"host": f"orders-rw.{other.namespace}.svc", "secret": {"name": "peer"}}}
+
+
+def copy_secret(source: Cluster, name: str, to: Cluster, new_name: str) -> None:
+    found = wait(f"Secret {name}", lambda: source.kubectl.get("secret", name, source.namespace), timeout=90)
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": new_name}, "data": found["data"]}
+    to.kubectl.apply(secret, namespace=to.namespace)

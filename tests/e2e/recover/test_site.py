@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 import socket
-import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,11 +11,12 @@ import pytest
 import yaml
 
 from bench.common.load import Load
-from dev.clients.kubectl import Kubectl, Object, wait
+from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster
-from tests.e2e.fixtures import Operator
 from tests.e2e.inside import PodShell, condition_of
-from tests.e2e.recover.sites import Sites
+from tests.e2e.recover.sites import Sites, copy_secret, other_namespace, replica_spec
+
+__all__ = ["other_namespace"]
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -24,34 +24,13 @@ HOSTNAME = "external-dns.kubernetes.io/hostname"
 
 
 @pytest.fixture
-def other_namespace(kubectl: Kubectl, operator: Operator) -> Iterator[str]:
-    name = f"west-{uuid.uuid4().hex[:6]}"
-    kubectl.run("create", "namespace", name)
-    yield name
-    kubectl.run("delete", "databasecluster", "--all", "-n", name, "--ignore-not-found", timeout=120)
-    kubectl.run("delete", "namespace", name, "--wait=false")
-
-
-def replica_spec(other: Cluster, *, enabled: bool) -> Object:
-    return {"enabled": enabled, "source": {"host": f"orders-rw.{other.namespace}.svc", "secret": {"name": "peer"}}}
-
-
-def copy_certificate(source: Cluster, to: Cluster) -> None:
-    found = wait(
-        "the certificate", lambda: source.kubectl.get("secret", "orders-replica-tls", source.namespace), timeout=90
-    )
-    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "peer"}, "data": found["data"]}
-    to.kubectl.apply(secret, namespace=to.namespace)
-
-
-@pytest.fixture
 def sites(kubectl: Kubectl, namespace: str, other_namespace: str, tmp_path: Path) -> Iterator[Sites]:
     east = Cluster(kubectl, namespace, "orders")
     west = Cluster(kubectl, other_namespace, "orders")
     east.apply(instances=1, replica=replica_spec(west, enabled=False))
-    copy_certificate(east, west)
+    copy_secret(east, "orders-replica-tls", west, "peer")
     west.apply(instances=1, replica=replica_spec(east, enabled=True))
-    copy_certificate(west, east)
+    copy_secret(west, "orders-replica-tls", east, "peer")
     east.wait_ready()
     west.wait_ready()
     config = yaml.safe_load(kubectl.run("config", "view", "--minify", "--flatten"))
