@@ -144,7 +144,7 @@ class RestoreOptions(StoreOptions):
     target_time: Annotated[
         str | None,
         typer.Option(
-            "--target-time", help="Recover to this time, such as 2026-03-01T02:00:00Z or '2026-03-01 02:00:00+00'."
+            "--target-time", help="Recover to this time, such as 2026-03-01T02:00:00Z, '14:05 UTC' or '5 minutes ago'."
         ),
     ] = None
     target_lsn: Annotated[str | None, typer.Option("--target-lsn", help="Recover to this LSN, such as 0/3000148.")] = (

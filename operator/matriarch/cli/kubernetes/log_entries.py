@@ -6,14 +6,12 @@ import json
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any
 
 from matriarch.cli.terminal import printable
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
-from matriarch.common.typed_time import to_rfc3339
-from matriarch.common.units import parse_duration
 
 LEVELS = ("debug", "info", "warning", "error", "critical")
 _LEVEL_NAMES = {"warn": "warning", "fatal": "error", "panic": "critical", "log": "info", "notice": "info"}
@@ -92,19 +90,3 @@ def format_entry(entry: Entry) -> str:
     parts += [f"{key}: {fields[key]}" for key in _DETAILS if fields.get(key)]
     lines = [line for part in parts for line in part.rstrip().split("\n")]
     return "\n    ".join(printable(line.expandtabs(4)) for line in lines)
-
-
-def parse_since(text: str, now: datetime, flag: str = "--since") -> datetime:
-    """Parse a duration such as `1h30m`, or a time with its zone."""
-    try:
-        if (seconds := parse_duration(text)) is not None:
-            return now - timedelta(seconds=seconds)
-        if (time := datetime.fromisoformat(to_rfc3339(text))).tzinfo is not None:
-            return time.astimezone(UTC)
-    except (ValueError, OverflowError):
-        pass
-    raise Refused(
-        f"{flag} must be a duration such as 10m, 2h or 1d, or a time with a zone such as '2026-03-01 14:05 UTC', "
-        f"not {printable(text)}.",
-        reason="Usage",
-    )

@@ -89,6 +89,8 @@ def restore(monkeypatch: pytest.MonkeyPatch) -> Restore:
         (("--wal-archive", "--target-time", "2026-03-01T09:00:00Z"), "second"),
         (("--target-time", "2026-03-01T12:00:00Z"), "third"),
         (("--target-time", "2026-03-01T10:00:00.5Z"), "second"),  # `finishedAt` has whole seconds only.
+        (("--target-time", "Sun Mar  1 09:00:00 UTC 2026"), "second"),
+        (("--target-time", "5 minutes ago"), "third"),
         (("--target-lsn", "0/9000000"), "second"),
         (("--target-name", "before-deploy"), "first"),
     ],

@@ -9,9 +9,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from matriarch.cli.kubernetes import logs
-from matriarch.cli.kubernetes.log_entries import Entry, format_entry, parse_entry, parse_since
+from matriarch.cli.kubernetes.log_entries import Entry, format_entry, parse_entry
 from matriarch.cli.kubernetes.logs import LogReader
-from matriarch.common.errors import Refused
 from matriarch.kube.client import MAX_LINE_BYTES
 from matriarch.kube.errors import Forbidden
 from tests.unit.cli.kubernetes.api_server import ApiServer, pod, wait_until
@@ -54,17 +53,6 @@ def test_a_message_cannot_control_the_terminal_or_imitate_an_entry() -> None:
         "    b",
         "    statement: SELECT   1",
     ]
-
-
-@pytest.mark.parametrize(("text", "minutes"), [("90s", 1.5), ("1h 30m", 90), ("1.5H", 90), ("2026-03-01 14:00 UTC", 5)])
-def test_since(text: str, minutes: float) -> None:
-    assert parse_since(text, NOW) == NOW - timedelta(minutes=minutes)
-
-
-@pytest.mark.parametrize("text", ["10", "-5m", "yesterday", "2026-03-01 14:00", "99999999999d"])
-def test_bad_since(text: str) -> None:
-    with pytest.raises(Refused):
-        parse_since(text, NOW)
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
 
@@ -14,6 +15,7 @@ from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
 from matriarch.cli.options import Endpoint, KeyFile, RequiredStore, StoreOptions, parse_rate
 from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import confirm, usage
+from matriarch.cli.time_option import parse_time_option
 from matriarch.cli.tree import option_sections
 
 # An option that is not listed here is shown last, under "Other options".
@@ -63,6 +65,9 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
     """
     parse_rate(options.max_rate)
     modes.check_name(options.name, "--to")
+    if options.target_time is not None:  # Read it once, so that "5 minutes ago" does not move during the restore.
+        time = parse_time_option(options.target_time, datetime.now(UTC), "--target-time", keep_zone=True)
+        options = replace(options, target_time=time.isoformat())
     if modes.given(context, "backup_id"):
         if options.source is not None:
             usage("--from is another spelling of --backup. Give only one of them.")

@@ -57,13 +57,13 @@ def undo(context: typer.Context, options: UndoOptions) -> None:
 
 
 def _parse_span(options: UndoOptions) -> tuple[datetime, datetime | None]:
-    from matriarch.cli.kubernetes.log_entries import parse_since
+    from matriarch.cli.time_option import parse_time_option
 
     now = datetime.now(UTC)
-    start = parse_since(options.since, now)
+    start = parse_time_option(options.since, now, "--since")
     if options.until is None:
         return start, now if options.whole_span else None
-    if (end := parse_since(options.until, now, "--until")) < start:
+    if (end := parse_time_option(options.until, now, "--until")) < start:
         usage(f"--until is before --since, which is {start:%Y-%m-%d %H:%M:%S} UTC.")
     return start, end
 

@@ -31,12 +31,13 @@ def logs(
     """
     from matriarch.cli.kubernetes import log_entries
     from matriarch.cli.kubernetes import logs as commands
+    from matriarch.cli.time_option import parse_time_option
 
     commands.logs(
         name,
         namespace,
         instance=instance,
-        since=None if since is None else log_entries.parse_since(since, datetime.now(UTC)),
+        since=None if since is None else parse_time_option(since, datetime.now(UTC), "--since"),
         level=log_entries.level_named(level)
         or terminal.usage(f"--level must be one of {', '.join(log_entries.LEVELS)}, not {level}."),
         tail=tail,
