@@ -63,6 +63,24 @@ async def test_missing_programs_locales_and_extensions_are_named(new_server, mon
     assert "99" in programs
 
 
+def test_init_promises_a_minute_only_if_the_server_can_be_archived(new_server, new_project):
+    server = new_server(15)
+    for user, is_allowed in (("app", False), ("admin", True)):
+        result = new_project(server, user, BACKUP_CONTINUOUS="true").attempt("init")
+        assert result.returncode == 0
+        assert ("a minute" in result.stderr) == is_allowed
+        assert ("CREATE ROLE" in result.stderr) != is_allowed
+
+
+def test_init_in_a_clone_names_the_missing_login(new_server, new_project):
+    server = new_server(15)
+    project = new_project(server, BACKUP_CONTINUOUS="true", BACKUP_CONTINUOUS_URL=server.url("continuous_backup"))
+    project.run("backup")
+    result = project.attempt("init")
+    assert result.returncode == 0
+    assert "BACKUP_CONTINUOUS_URL" in result.stderr
+
+
 def test_login_of_another_server_is_refused(new_server, new_project):
     server = new_server(15)
     other = new_server(15)

@@ -71,9 +71,11 @@ def describe_next_steps(earlier: Sequence[EarlierBackups], *, has_database: bool
     lines = [""]
     for backups in earlier:
         newest = max((manifest.body for manifest in backups.manifests), key=lambda body: body.finished)
+        # A physical backup does not count its rows.
+        content = f"has {counted(newest.rows, 'row')}" if newest.kind == "logical" else "is a physical backup"
         lines.append(
             f"{backups.store} already has {counted(len(backups.manifests), 'backup')}. "
-            f"The newest was taken {ago(newest.finished)}, and has {counted(newest.rows, 'row')}."
+            f"The newest was taken {ago(newest.finished)}, and {content}."
         )
     lines.append("No new backup was taken." if has_database else "The database does not exist yet.")
     if not any(backups.is_own for backups in earlier):

@@ -9,10 +9,13 @@ import typer
 from matriarch.cli.settings.backup import DEFAULT_SCHEDULE, longest_interval, parse_cron
 from matriarch.cli.settings.project import PROJECT_FILE, Project
 from matriarch.cli.settings.variables import Settings
-from matriarch.cli.terminal import note
+from matriarch.cli.terminal import note, printable, run, warn
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import is_sqlite_url
+from matriarch.common.errors import MatriarchError
 
 CONTINUOUS = "BACKUP_CONTINUOUS"
+_LOGIN = "BACKUP_CONTINUOUS_URL"
 _POSTGRESQL_NEEDS = (
     "Continuous backups store all databases of the server, and need a superuser, which hosted databases do not give."
 )
@@ -28,11 +31,31 @@ def offer_continuous(project: Project, url: str, *, yes: bool) -> bool:
     return typer.confirm(question, default=is_sqlite_url(url), err=True)
 
 
+async def _find_obstacle(url: str) -> str | None:
+    """Check the server and the login as `serve` will. This creates no slot."""
+    from matriarch.backup.postgresql.continuous.live_wal import open_live_wal
+    from matriarch.cli.standalone.backups.archived_server import archive_server
+
+    try:
+        async with open_live_wal(archive_server(url), StopFlag()):
+            return None
+    except MatriarchError as error:
+        return printable(f"Continuous backups cannot start yet. {error}")
+
+
+def check_separate_login(project: Project, url: str) -> None:
+    """A new server lacks the login of continuous backups, and a restore of one database does not bring its grants."""
+    if project.get(_LOGIN) and not is_sqlite_url(url) and (obstacle := run(_find_obstacle(url))):
+        warn(f"{obstacle} On a new server, create the login of {_LOGIN} again.")
+
+
 def describe_loss(project: Project, url: str) -> str:
     """Raises Refused if a setting is invalid."""
     settings = Settings(project.values([CONTINUOUS, "BACKUP_SCHEDULE"]))
     loss = "A failure loses all writes since the last backup."
     if settings.is_on(CONTINUOUS, default=False):
+        if not is_sqlite_url(url) and (obstacle := run(_find_obstacle(url))):
+            return f"{loss}\n{obstacle}"
         return f"{loss} While `matriarch serve` runs, it loses about a minute."
     schedule = settings.text("BACKUP_SCHEDULE", DEFAULT_SCHEDULE).strip("\"'")
     if schedule.lower() != "off":

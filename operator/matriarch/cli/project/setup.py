@@ -22,7 +22,7 @@ from matriarch.cli.project import files
 from matriarch.cli.project.candidates import Candidate
 from matriarch.cli.project.choice import choose_database, refuse_if_in_volume, require_published_port
 from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
-from matriarch.cli.project.possible_loss import CONTINUOUS, describe_loss, offer_continuous
+from matriarch.cli.project.possible_loss import CONTINUOUS, check_separate_login, describe_loss, offer_continuous
 from matriarch.cli.project.stale_database import record_other_databases
 from matriarch.cli.settings import stores
 from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, DatabaseChoice, Project
@@ -88,6 +88,7 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
             create_directory(spec)
         if earlier:  # The database may be empty or hold only seed data, and `restore` takes the newest backup.
             note(describe_next_steps(earlier, has_database=is_present))
+            check_separate_login(project, database.url)
             return
         joins_other_files = bool(occupied) and is_sqlite_url(database.url)
         try:
