@@ -3,7 +3,7 @@
 import json
 import secrets
 import shutil
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -160,6 +160,12 @@ def test_target_after_the_last_state_is_a_warning(project, times):
     assert "warning" not in project.run("restore", "--to", "file:b.db", "--target-time", times[0]).stderr
 
 
+def test_future_target_is_refused(project, times):
+    """A local time that was typed with Z would restore the mistake."""
+    target = datetime.now(UTC) + timedelta(minutes=20)
+    assert "[TargetTooLate]" in project.run("restore", "--to", URL, "--yes", "--target-time", target.isoformat()).stderr
+
+
 def test_table_is_restored_as_of_a_time(project, times):
     project.json("restore", "--to", URL, "--table", "note", "--into-schema", "old", "--target-time", times[0])
     assert query(project.database, "SELECT count(*) FROM old_note") == [3]
@@ -178,6 +184,42 @@ def test_emptied_database_needs_a_choice(project, restarts):
     refused = project.run("restore", "--to", URL, "--yes").stderr
     assert "[BackupAmbiguous]" in refused
     assert with_data in refused
+    assert project.json("restore", "--to", URL, "--yes", "--target-time", with_data)["rows"] == 3
+
+
+@pytest.mark.parametrize(("backups", "ships"), [(1, False), (3, True)])
+def test_empty_backups_do_not_hide_the_last_state_with_data(project, times, backups, ships):
+    with_data = time_of(change_sets(project)[-1])
+    execute(project.database, "DELETE FROM note")
+    for _ in range(backups):
+        project.backup()
+        if ships:
+            new_shipper(project).ship()
+    refused = project.run("restore", "--to", URL, "--yes").stderr
+    assert "[BackupAmbiguous]" in refused
+    assert with_data in refused
+    assert "--target-time" in project.run("backup", "--url", URL).stderr
+
+
+@pytest.mark.parametrize("ships", [False, True])
+def test_new_machines_store_does_not_hide_the_lost_machines_states(project, ships):
+    execute(project.database, NOTES + "DELETE FROM note;")
+    project.backup()
+    write_and_ship(project, new_shipper(project), INSERT * 3)
+    with_data = time_of(change_sets(project)[-1])
+    (project.folder / "store").rename(project.folder / "offsite")
+    (project.folder / "store").mkdir()
+    execute(project.database, "DELETE FROM note")
+    project.backup()
+    if ships:
+        new_shipper(project).ship()
+    project.store_options = []
+    project.environment["BACKUP_STORE"] = "store,offsite"
+
+    refused = project.run("restore", "--to", URL, "--yes").stderr
+    assert "[BackupAmbiguous]" in refused
+    assert with_data in refused
+    assert with_data in project.run("verify", "--recovery").stdout
     assert project.json("restore", "--to", URL, "--yes", "--target-time", with_data)["rows"] == 3
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.backup.continuous import BASE_SCHEDULE
-from matriarch.backup.sqlite.pages.states import StoredState, refuse_emptied_state
+from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.survivors import checked_retention
 from matriarch.cli.project.handover import hand_over
 from matriarch.cli.project.stale_database import require_current_database
@@ -31,7 +31,7 @@ from matriarch.cli.standalone.backups.shrinking import (
     describe_problem,
     refuse_if_emptied,
 )
-from matriarch.cli.standalone.backups.sqlite_states import newest_state
+from matriarch.cli.standalone.backups.sqlite_states import state_to_restore
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread
@@ -269,9 +269,7 @@ class Backups:
         history = [
             located for located in History(self._settings.stores, store.open_folder) if store.own.includes(*located)
         ]
-        if (state := newest_state(newest, history)) is not None:
-            refuse_emptied_state(state, (manifest for _, manifest in history), "backupId or `restore --target-time`")
-        return state
+        return state_to_restore(newest, history, "backupId or `restore --target-time`")
 
     def _transfer(self, operation: Operation, store: Store) -> Transfer:
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)

@@ -69,6 +69,32 @@ def test_plain_restore_goes_to_the_end_unless_the_database_was_emptied(new_serve
     assert server.notes() == [1, 2, 3, 4]
 
 
+def test_empty_successor_does_not_hide_the_lost_servers_archive(new_server, new_project):
+    lost = new_server(15)
+    lost.add_note(1)
+    old = new_project(lost)
+    old.run("backup")
+    serve = old.serve()
+    serve.await_event("BaseBackupComplete")
+    old.await_archived(lost.add_note(2))
+    serve.stop()
+    lost.stop(crash=True)
+    windows = old.run("verify", "--recovery")["windows"]
+
+    successor = new_server(15)
+    project = new_project(successor, BACKUP_STORE=str(old.store_path))
+    assert "0 rows" not in project.attempt("init").stderr  # A base backup does not count its rows.
+    project.run("backup", "--same-database")
+    assert "--target-time" in project.attempt("restore", "--yes").stderr
+    project.serve().await_event("BaseBackupComplete")
+    assert [other["windows"] for other in project.run("verify", "--recovery")["otherGenerations"]] == [windows]
+    assert windows[0]["from"] in project.attempt("backups").stderr
+
+    (end,) = re.findall(r"--target-time (\S+Z)", project.attempt("restore", "--yes").stderr)
+    project.run("restore", "--yes", "--target-time", end)
+    assert successor.notes() == [1, 2]
+
+
 def test_copies_and_tables_are_restored_beside_the_database(new_server, new_project):
     server = new_server(15)
     project = new_project(server)

@@ -78,8 +78,8 @@ def _choose_state(store: Store, target: ShippedTarget) -> tuple[StoredState, tup
     time = datetime.fromisoformat(target.time) if target.time else None
     state = _find(store, index, time)
     if time is None:
-        if state.change_sets:
-            refuse_emptied_state(state, index.walk(), "recoveryTarget.time in a new Restore")
+        history = ((store, manifest) for manifest in index.walk())
+        refuse_emptied_state(state, history, "recoveryTarget.time in a new Restore")
         return state, ()
     if time <= state.state.watched_until:
         return state, ()

@@ -11,7 +11,7 @@ from itertools import islice
 from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.emptied import RowCount, find_emptyings
+from matriarch.decide.backup.emptied import RowCount, find_current_emptying
 from matriarch.decide.sqlite.pages import Base, ChangeSet, State, choose_state, format_time, last_reachable
 from matriarch.repository import catalog, failed_checks, names, page_chains
 from matriarch.repository.history import Located
@@ -52,22 +52,6 @@ class StoredState:
             return self.change_sets[position - 1].time
         return last_reachable(self.bases, self.change_sets[0].time - timedelta(milliseconds=1))
 
-    def row_counts(self) -> list[RowCount]:
-        """Return the rows of this state and of the earlier change sets in its store, newest first."""
-        chains = [chain for base in self.bases if base.store == self.state.base.store for chain in base.chains]
-        counts = [
-            RowCount(
-                backup=f"the state of {format_time(change_set.time)}",
-                finished=change_set.time,
-                rows=change_set.rows,
-                bookkeeping_rows=change_set.bookkeeping_rows,
-            )
-            for chain in chains
-            for change_set in chain.intact
-            if change_set.time <= self.time
-        ]
-        return sorted(counts, key=lambda count: count.finished, reverse=True)
-
 
 def find_state(newest_first: Iterable[Located], target: datetime | None) -> StoredState:
     """Return the last state at or before `target`, or the newest for None. Raises as `choose_state` does.
@@ -99,28 +83,46 @@ def restorable_until(store: Store, newest_first: Iterable[Manifest]) -> datetime
     return None
 
 
-def refuse_emptied_state(state: StoredState, backups: Iterable[Manifest], options: str) -> None:
-    """Apply the rule for a database that suddenly is empty. Only the user knows whether the rows were lost."""
-    of_changes = state.row_counts()
-    of_backups = [
-        count
-        for manifest in islice(backups, _COMPARED_BACKUPS)
-        if (count := manifest.row_count) is not None and count.finished < state.time
-    ]
-    of_all = sorted([*of_changes, *of_backups], key=lambda count: count.finished, reverse=True)
-    # The first list finds the exact step. The second finds a loss that took several scans.
-    for counts in (of_all, [of_changes[0], *of_backups]):
-        if (with_data := _last_with_data(counts)) is not None:
-            raise Refused(
-                f"The database has become empty: {state.description} has {counted(of_changes[0].rows, 'row')}, and "
-                f"{with_data.backup} has {counted(with_data.rows, 'row')}. Choose one with {options}.",
-                reason=Reason.BACKUP_AMBIGUOUS,
-            )
+def refuse_emptied_state(state: StoredState, newest_first: Iterable[Located], options: str) -> None:
+    """Apply the rule for a database that suddenly is empty. Only the user knows whether the rows were lost.
+
+    The change sets of all stores count, because a new machine's own store has only the empty database.
+    """
+    history = list(islice(newest_first, _COMPARED_BACKUPS))
+    newest = _row_count(state.change_sets[-1]) if state.change_sets else state.manifest.row_count
+    assert newest is not None  # A SQLite backup is logical.
+    of_backups = [count for _, manifest in history if (count := manifest.row_count) is not None]
+    bases = list(state.bases)
+    if (backup_with_data := _last_with_data(newest, of_backups)) is not None:
+        # Its chains have later writes, however many empty backups have followed.
+        bases += [base for base, _ in _read_bases(history, backup_with_data.finished)]
+    of_changes = [_row_count(change_set) for base in bases for chain in base.chains for change_set in chain.intact]
+    if not of_changes:
+        return  # The rule for backups applies.
+    # All counts together show the exact step. The backups alone show a loss that took several scans.
+    with_data = _last_with_data(newest, [*of_changes, *of_backups]) or backup_with_data
+    if with_data is not None:
+        raise Refused(
+            f"The database has become empty: {state.description} has {counted(newest.rows, 'row')}, and "
+            f"{with_data.backup} has {counted(with_data.rows, 'row')}. Choose one with {options}.",
+            reason=Reason.BACKUP_AMBIGUOUS,
+        )
 
 
-def _last_with_data(newest_first: Sequence[RowCount]) -> RowCount | None:
-    current = [emptying for emptying in find_emptyings(newest_first) if emptying.is_current]
-    return current[-1].last_with_data if current else None
+def _row_count(change_set: ChangeSet) -> RowCount:
+    return RowCount(
+        backup=f"the state of {format_time(change_set.time)}",
+        finished=change_set.time,
+        rows=change_set.rows,
+        bookkeeping_rows=change_set.bookkeeping_rows,
+    )
+
+
+def _last_with_data(newest: RowCount, others: Sequence[RowCount]) -> RowCount | None:
+    earlier = [count for count in others if count.finished < newest.finished]
+    earlier.sort(key=lambda count: count.finished, reverse=True)
+    emptying = find_current_emptying([newest, *earlier])
+    return emptying.last_with_data if emptying else None
 
 
 def _read_bases(newest_first: Iterable[Located], target: datetime | None) -> list[tuple[Base, Located]]:

@@ -5,18 +5,21 @@ from __future__ import annotations
 from datetime import timedelta
 from functools import partial
 
+from matriarch.backup.postgresql.continuous.window import has_archive
 from matriarch.backup.postgresql.wal_archive import expire as engine
 from matriarch.backup.postgresql.wal_archive.overview import read_everything
+from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.cli.terminal import Exit, note, printable, show, show_json
 from matriarch.common.progress import size
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.postgres.lsn import format_lsn
 from matriarch.repository.ownership import holds_sqlite
+from matriarch.repository.stores.base import Store
 
 
 def expire(access: StoreAccess, options: ExpireOptions) -> dict[str, object] | None:
@@ -79,17 +82,36 @@ def _describe_step(action: ExpiryAction, *, dry_run: bool) -> str:
 
 
 def show_recovery(options: StoreOptions) -> None:
-    access = StoreAccess(options)
+    StoreAccess(options).in_each_store(lambda access: _show_recovery(access, options))
+
+
+def _read_other_generations(access: StoreAccess, current: Store) -> dict[str, Restorable]:
+    """The archive of a lost or reverted server can still be restored."""
+    return {
+        store.address: read_everything(store, access.keys)[1]
+        for store in access.open_generations()
+        if store.address != current.address and has_archive(store)
+    }
+
+
+def _show_recovery(access: StoreAccess, options: StoreOptions) -> None:
     store = access.call(access.open_cluster, "inspecting the store")
     if access.call(lambda: holds_sqlite(store), "inspecting the store"):
         sqlite_states.show_chains(access, store, as_json=options.as_json)
         return
     recovery = access.call(lambda: read_everything(store, access.keys)[1], "inspecting the WAL archive")
+    others = access.call(lambda: _read_other_generations(access, store), "inspecting the WAL archive")
     if options.as_json:
-        show_json(recovery_json(recovery))
+        document = recovery_json(recovery)
+        if others:
+            document["otherGenerations"] = [{"folder": name, **recovery_json(each)} for name, each in others.items()]
+        show_json(document)
     else:
         print_recovery(recovery)
-        if not recovery.recovery.reaches and not recovery.segments:
+        if not recovery.recovery.reaches and not recovery.segments and not others:
             note("The store has no physical backup and no WAL.")
+        for address, other in others.items():
+            show(printable(f"In the other generation {address}:"))
+            print_recovery(other)
     if recovery.recovery.gaps:
         raise SystemExit(Exit.DEGRADED)

@@ -54,6 +54,16 @@ class _Recovery:
     source: RecoverySource
     plan: RecoveryPlan
     until: datetime | None  # The restored data has every commit up to this time. None for other kinds of target.
+    predecessor_until: datetime | None = None  # the end of another server's archive of these databases
+
+    @property
+    def alternatives(self) -> str:
+        if self.predecessor_until is None:
+            return _CHOOSE_ANOTHER
+        return (
+            f"{_CHOOSE_ANOTHER} If this server replaces a lost one, --target-time {timestamp(self.predecessor_until)} "
+            "restores that server's last state."
+        )
 
     @property
     def description(self) -> str:
@@ -153,6 +163,7 @@ def _plan_among(
     caught_up: CaughtUp | None,
 ) -> _Recovery:
     """Use the first archive that reaches the target. An earlier time may lie in that of a lost or reverted server."""
+    predecessor_until = max((other.until for other in archives if other.system != archives[0].system), default=None)
     if target.kind == "latest":
         archives = archives[:1]
     errors = []
@@ -165,7 +176,9 @@ def _plan_among(
             continue
         if len(archives) > 1 or len(access.specs) > 1:
             note(f"reading the WAL archive in {access.open_folder(archive.folder).address}")
-        return replace(recovery, until=archive.until) if target.kind == "latest" else recovery
+        if target.kind == "latest":
+            return replace(recovery, until=archive.until, predecessor_until=predecessor_until)
+        return recovery
     raise errors[0]
 
 
@@ -240,7 +253,7 @@ def _select(
     for name in selected:
         if name not in (*recovered, "postgres"):
             raise Refused(
-                f"There is no database {name} in {recovery.description}. {_CHOOSE_ANOTHER}",
+                f"There is no database {name} in {recovery.description}. {recovery.alternatives}",
                 reason=Reason.BACKUP_NOT_FOUND,
             )
     return selected or recovered
@@ -253,6 +266,6 @@ def _refuse_if_emptied(opened: OpenedManifest, access: StoreAccess, recovery: _R
     end = replace(count, backup=recovery.description)
     if emptying := read_emptying_at(end, access.history, access.among, access.keys):
         raise Refused(
-            f"{emptying.message} {_CHOOSE_ANOTHER} To restore the empty database, add --wal-archive.",
+            f"{emptying.message} {recovery.alternatives} To restore the empty database, add --wal-archive.",
             reason=Reason.BACKUP_AMBIGUOUS,
         )

@@ -92,7 +92,7 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
 
     folders, subfolders = access.call(work, "reading manifests")
     damaged = [broken for folder in folders for broken in folder.catalog.broken]
-    restorable = folders[0].restorable  # Only the operator archives WAL, and its folders have one generation.
+    restorable = folders[0].restorable  # Only the newest generation's archive still grows.
     with_backups = [folder for folder in folders if folder.catalog.manifests]
     if as_json:
         show_json(_listing_json(folders, restorable, subfolders))
@@ -113,9 +113,10 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
 
     for broken in damaged:
         note(f"damaged: {broken.error}")
-    if restorable.segments and not as_json:
-        for first, last in restorable.windows:
-            note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
+    for folder in folders:
+        if folder.restorable.segments and not as_json:
+            for first, last in folder.restorable.windows:
+                note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
     if restorable.archive_problem:
         note(f"warning: {restorable.archive_problem}")
     all_usable = all(state.usable for folder in folders for state in folder.states.values())

@@ -22,6 +22,10 @@ from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.spec import StoreSpec
 
 RECENT_BACKUPS = 200  # after every backup: a week of hourly ones
+_LATER_WRITES = (
+    "If continuous backups were on, `matriarch restore --target-time` also brings back the writes after that backup; "
+    "`matriarch verify --recovery` lists the times."
+)
 
 
 def describe_problem(emptying: Emptying | None, now: datetime) -> str | None:
@@ -29,14 +33,14 @@ def describe_problem(emptying: Emptying | None, now: datetime) -> str | None:
         return None
     return (
         f"{emptying.message} If the data was lost, run `matriarch restore --backup {emptying.last_with_data.backup}`, "
-        "and back up again."
+        f"and back up again. {_LATER_WRITES}"
     )
 
 
 def refuse_if_emptied(emptying: Emptying | None, option: str = "--backup") -> None:
     """Only the user knows whether the rows were lost or deleted."""
     if emptying is not None:
-        raise Refused(f"{emptying.message} Choose one with {option}.", reason=Reason.BACKUP_AMBIGUOUS)
+        raise Refused(f"{emptying.message} Choose one with {option}. {_LATER_WRITES}", reason=Reason.BACKUP_AMBIGUOUS)
 
 
 def check_new_backup(

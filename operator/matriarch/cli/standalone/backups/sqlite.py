@@ -6,7 +6,7 @@ from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.sqlite import identity, in_use
-from matriarch.backup.sqlite.pages.states import StoredState, refuse_emptied_state
+from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
@@ -119,12 +119,11 @@ def _choose(
     require_engine(opened, sqlite=True)
     state = None
     if access.backup_id == "latest":
-        state = sqlite_states.newest_state((access.open_cluster(), opened.manifest), sqlite_states.own_history(access))
+        newest = (access.open_cluster(), opened.manifest)
+        state = sqlite_states.state_to_restore(newest, sqlite_states.own_history(access), "--target-time or --backup")
     if state is None:
         access.check_before_restore(opened.manifest)
         return opened, None
-    backups = (manifest for _, manifest in sqlite_states.own_history(access))
-    refuse_emptied_state(state, backups, "--target-time or --backup")
     return sqlite_states.open_base(access, state, allow_unencrypted=allow_unencrypted), state
 
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterable, Sequence
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from matriarch.backup.sqlite.pages.states import StoredState, find_state
+from matriarch.backup.sqlite.pages.states import StoredState, find_state, refuse_emptied_state
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.pages import Chain, format_time
 from matriarch.repository import page_chains
 from matriarch.repository.history import History, Located
@@ -18,6 +19,8 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.manifest_reader import find_trusted, require_engine
 from matriarch.repository.stores.base import Store
+
+_CLOCK_TOLERANCE = timedelta(minutes=1)  # The time may have been read on another machine.
 
 
 def own_history(access: StoreAccess) -> Iterable[Located]:
@@ -29,10 +32,22 @@ def own_history(access: StoreAccess) -> Iterable[Located]:
 
 def newest_state(newest: Located, history: Iterable[Located]) -> StoredState | None:
     """Return the newest state, or None if that is the backup `newest` itself."""
+    state = _find_newest(newest, history)
+    return state if state.change_sets else None
+
+
+def state_to_restore(newest: Located, history: Iterable[Located], options: str) -> StoredState | None:
+    """Like `newest_state`, but raises Refused (BackupAmbiguous) if the changes show that the database was emptied."""
+    for_choice, for_comparison = itertools.tee(history)
+    state = _find_newest(newest, for_choice)
+    refuse_emptied_state(state, for_comparison, options)
+    return state if state.change_sets else None
+
+
+def _find_newest(newest: Located, history: Iterable[Located]) -> StoredState:
     place = (newest[0].address, newest[1].key)
     others = ((store, manifest) for store, manifest in history if (store.address, manifest.key) != place)
-    state = find_state(itertools.chain([newest], others), None)
-    return state if state.change_sets else None
+    return find_state(itertools.chain([newest], others), None)
 
 
 def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) -> tuple[OpenedManifest, StoredState]:
@@ -44,6 +59,13 @@ def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) 
         require_engine(named, sqlite=True)
         state = find_state([(access.open_cluster(), named.manifest)], target)
     if state.state.watched_until < target:
+        now = datetime.now(UTC)
+        if target > now + _CLOCK_TOLERANCE:
+            raise Refused(
+                f"The target time {format_time(target)} is in the future: it is now {format_time(now)}. Check its "
+                "time zone, or omit --target-time to restore the newest state.",
+                reason=Reason.TARGET_TOO_LATE,
+            )
         terminal.warn(
             f"Changes after {format_time(state.state.watched_until)} were not stored until the target time, so any "
             "writes in between are missing."
