@@ -17,7 +17,7 @@ NEXT_ID = "SELECT nextval('ticket_id_seq')"
 
 async def advance(servers):
     """Do what the coordinator's agent does before it admits clients."""
-    await advance_after_recovery(servers.primaries["co"].server.handle.sessions.new, "app", "app")
+    return await advance_after_recovery(servers.primaries["co"].server.handle.sessions.new, "app", "app")
 
 
 async def fail_over_after_inserts(servers, *, drawn_before=1):

@@ -189,6 +189,7 @@ class ClusterConfig:
     database: str = "app"
     owner: str = "app"
     superuser_access: bool = False
+    is_coordinator: bool = False  # of a sharded cluster
     uid: str = ""  # UID of the DatabaseCluster
     asynchronous: bool = False  # sync.mode is async
     pooler_pause: float | None = None
@@ -238,6 +239,7 @@ class ClusterConfig:
                 database=str(doc["database"]),
                 owner=str(doc["owner"]),
                 superuser_access=bool(doc.get("superuser_access", False)),
+                is_coordinator=bool(doc.get("coordinator", False)),
                 uid=str(doc.get("uid") or ""),
                 pooler_pause=doc["pooler_pause"] / 1000 if doc.get("pooler_pause") else None,
                 replica=ReplicaConfig.parse(doc.get("replica")),

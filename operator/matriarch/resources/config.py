@@ -10,10 +10,13 @@ from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.api.cluster.failover import timeout_seconds
 from matriarch.decide.cluster.terminating_pvcs import FORGET_REPLACED
 from matriarch.decide.major_upgrade.facts import UPGRADED
+from matriarch.decide.topology.members import COORDINATOR
 from matriarch.postgres.config.preload import GATE_LIBRARY, SYNC_WAIT
 from matriarch.postgres.config.reserved_parameters import IN_FORCE
 from matriarch.resources import archive, monitoring, names
 from matriarch.resources.blueprint import Blueprint, Object
+from matriarch.resources.members import PARENT_LABEL
+from matriarch.resources.topology import member_cluster
 
 KEY = "cluster.json"
 ACCEPTED = "accepted-spec.json"
@@ -63,6 +66,8 @@ def config(
     document |= _client_settings(b)
     if b.cluster.spec.failover is not None:
         document["failover"] = {name: timeout_seconds(text) for name, text in defaults.failover.items()}
+    if PARENT_LABEL in meta.labels and b.name == member_cluster(meta.labels[PARENT_LABEL], COORDINATOR):
+        document["coordinator"] = True
     if defaults.cascading:
         document["cascading"] = defaults.cascading
     if (replication := b.cluster.spec.replication) and replication.replica_cluster_wal_hours:

@@ -18,7 +18,7 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Unavailable
-from matriarch.decide.topology.sequence_gaps import RecoveredSequence, last_skipped, search_range
+from matriarch.decide.topology.sequence_gaps import RecoveredSequence, last_skipped, limited_to_column, search_range
 from matriarch.postgres.sql import quote
 from matriarch.sql.sequences import (
     FED_COLUMNS,
@@ -40,10 +40,8 @@ _TIMEOUT = 30.0
 # PostgreSQL resets an unlogged sequence after every recovery, but not after a clean restart. This one is in the
 # database `postgres`, where the application does not see it.
 _MARKER = "public.matriarch_sequences_advanced"
-_IS_DUE = f"""
-    SELECT pg_sequence_last_value(to_regclass('{_MARKER}')) IS NULL FROM pg_database WHERE datname = $1 AND datallowconn
-"""  # noqa: S608 - made of constants
-_MARK = f"CREATE UNLOGGED SEQUENCE IF NOT EXISTS {_MARKER}; SELECT nextval('{_MARKER}')"
+_IS_DUE = f"SELECT pg_sequence_last_value(to_regclass('{_MARKER}')) IS NULL"
+_ACCEPTS_CONNECTIONS = "SELECT datallowconn FROM pg_database WHERE datname = $1"
 
 # For each engine: the catalog that shows its presence, and the tables whose rows are on the shards.
 _REMOTE_TABLES = {
@@ -59,6 +57,13 @@ _REMOTE_TABLES = {
 }
 # Some ORMs call nextval() themselves, and can store the value in any table.
 _WITHOUT_COLUMN = f"{USER_RELATION} AND c.oid NOT IN (SELECT sequence FROM ({FED_COLUMNS}) fed)"  # noqa: S608
+# Only a client can end a prepared transaction, so waiting for its lock would keep the gate closed. Such a sequence has
+# lost nothing: PREPARE made the earlier WAL durable, and the lock has blocked nextval() since.
+_LOCKED = """
+    SELECT relation FROM pg_locks JOIN pg_database d ON d.oid = database
+    WHERE datname = current_database() AND pid IS NULL AND mode IN ('ShareRowExclusiveLock', 'AccessExclusiveLock')
+"""
+_NARROW_TYPES = "SELECT oid::regtype::text, typlen FROM pg_type WHERE typoutput = ANY ('{int2out,int4out}'::regproc[])"
 # Planning a query can run the owner's functions. They could undo SET ROLE, but cannot leave SECURITY DEFINER.
 _CREATE_READER = """
     CREATE FUNCTION pg_temp.read_as_owner(query text, OUT result bigint) LANGUAGE plpgsql SECURITY DEFINER
@@ -84,22 +89,33 @@ class _Exposed:
     columns: list[tuple[str, str]]  # the quoted table and name of each integer column that it feeds there
 
 
-async def advance_after_recovery(open_session: OpenSession, database: str, owner: str) -> None:
-    """Advance the sequences once after each recovery. No former primary may still serve. Raises Unavailable."""
+async def advance_after_recovery(open_session: OpenSession, database: str, owner: str) -> bool:
+    """Advance the sequences once after each recovery, and return whether that was due. Raises Unavailable.
+
+    No former primary may still serve.
+    """
     async with open_session("check for a recovery", _TIMEOUT, database="postgres", **_SETTINGS) as maintenance:
-        if not await maintenance.fetchval(_IS_DUE, database):
-            return
-        async with open_session("advance the sequences", _TIMEOUT, database=database, **_SETTINGS) as session:
-            tables = await _read_remote_tables(session)
-            sequences = await _read_exposed(session, tables) if tables else {}
-            furthest_ids = await _search_shards(open_session, database, owner, sequences) if sequences else {}
-            max_connections = int(await session.fetchval("SHOW max_connections"))
-            async with session.transaction():
-                for sequence, exposed in sequences.items():
-                    value = last_skipped(exposed.state, furthest_ids.get(sequence), max_connections)
-                    await catch_up(session, sequence, value)
-                    log.info("advanced sequence %s from %d to %d", sequence.printed_name, exposed.state.value, value)
-        await maintenance.execute(_MARK)
+        if not await maintenance.fetchval(_IS_DUE):
+            return False
+        # If this came last and kept failing, each retry would skip further values.
+        await maintenance.execute(f"CREATE UNLOGGED SEQUENCE IF NOT EXISTS {_MARKER}")
+        if await maintenance.fetchval(_ACCEPTS_CONNECTIONS, database):  # A new cluster has no such database yet.
+            await _advance(open_session, database, owner)
+        await maintenance.execute(f"SELECT nextval('{_MARKER}')")
+    return True
+
+
+async def _advance(open_session: OpenSession, database: str, owner: str) -> None:
+    async with open_session("advance the sequences", _TIMEOUT, database=database, **_SETTINGS) as session:
+        tables = await _read_remote_tables(session)
+        sequences = await _read_exposed(session, tables) if tables else {}
+        furthest_ids = await _search_shards(open_session, database, owner, sequences) if sequences else {}
+        max_connections = int(await session.fetchval("SHOW max_connections"))
+        async with session.transaction():
+            for sequence, exposed in sequences.items():
+                value = last_skipped(exposed.state, furthest_ids.get(sequence), max_connections)
+                await catch_up(session, sequence, value)
+                log.info("advanced sequence %s from %d to %d", sequence.printed_name, exposed.state.value, value)
 
 
 async def _read_remote_tables(session: Connection) -> dict[int, str]:
@@ -112,20 +128,27 @@ async def _read_remote_tables(session: Connection) -> dict[int, str]:
 async def _read_exposed(session: Connection, tables: Mapping[int, str]) -> dict[SequenceFacts, _Exposed]:
     sequences = set(await read_sequences(session, _WITHOUT_COLUMN))
     columns = defaultdict(list)
+    column_types = defaultdict(set)
     for table, uses in (await read_sequence_uses(session, tables)).items():
         for use in uses:
             sequences.add(use.sequence)
             if use.is_integer:
                 columns[use.sequence].append((tables[table], quote(use.column)))
+                column_types[use.sequence].add(use.column_type)
+    locked = {row[0] for row in await session.fetch(_LOCKED)}
+    unlocked = sorted(sequence for sequence in sequences if sequence.oid not in locked)
+    narrow_types = {row[0]: row[1] for row in await session.fetch(_NARROW_TYPES)}
     caches = {row[0]: row[1] for row in await session.fetch("SELECT seqrelid, seqcache FROM pg_sequence")}
     exposed = {}
-    for sequence, position in (await read_positions(session, sorted(sequences))).items():
+    for sequence, position in (await read_positions(session, unlocked)).items():
         state = RecoveredSequence(
             value=position.value,
             increment=sequence.increment,
             end=sequence.maximum if sequence.increment > 0 else sequence.minimum,
             cache=caches[sequence.oid],
         )
+        for column_type in column_types[sequence] & narrow_types.keys():
+            state = limited_to_column(state, narrow_types[column_type])
         exposed[sequence] = _Exposed(state, columns[sequence])
     return exposed
 

@@ -32,6 +32,13 @@ async def test_a_shard_that_hangs_does_not_keep_clients_out(tickets):
     assert await tickets.value("co", NEXT_ID) > 1_000_000 > rows[-1]["id"]
 
 
+async def test_a_prepared_transaction_that_locks_a_sequence_does_not_keep_clients_out(tickets):
+    await tickets.run("CREATE SEQUENCE orm_ids")
+    await tickets.run("BEGIN; ALTER SEQUENCE orm_ids CACHE 2; PREPARE TRANSACTION 'in doubt'")
+    await asyncio.wait_for(advance(tickets), 15)
+    assert await tickets.value("co", NEXT_ID) > 1000
+
+
 async def test_a_restored_coordinator_skips_ids_before_it_knows_its_shards(tickets):
     await tickets.run("CREATE SEQUENCE orm_ids")
     await advance(tickets)

@@ -29,7 +29,6 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.ha.voters import standby_names
 from matriarch.decide.instance import sync_commit_overrides, xid_age
-from matriarch.decide.topology.members import COORDINATOR
 from matriarch.postgres.conninfo import slot_name
 from matriarch.postgres.standby_names import combine_quorums
 
@@ -340,11 +339,8 @@ class Leadership:
             instance.primary.xid_age_warnings = ()
             self._next["synchronous_commit overrides"] = boottime() + 2 * SECOND
             return
-        if config.superuser_access and instance.env.cluster.endswith(f"-{COORDINATOR}"):
-            from matriarch.topology.coordinator_sequences import advance_after_recovery  # Other agents save the memory.
-
-            instance.gate.reason = "the sequences are being advanced past the shards' ids"
-            await advance_after_recovery(instance.server.handle.sessions.new, config.database, config.owner)
+        if config.is_coordinator and await self._advance_sequences(config):
+            return  # That can take seconds, so the next attempt checks the conditions above again.
         if not lease.opened:
             if not self.bootstrapped:
                 await self._bootstrap()
@@ -374,6 +370,13 @@ class Leadership:
         )
         await self.destinations.wait_for_pending_write()
         await instance.routing.route_writes_here(lease.epoch)  # the other Services follow in the first round
+
+    async def _advance_sequences(self, config: ClusterConfig) -> bool:
+        """Keep a coordinator from repeating ids after a recovery. Return False if that was done already."""
+        from matriarch.topology.coordinator_sequences import advance_after_recovery  # Other agents save the memory.
+
+        self.instance.gate.reason = "the sequences are being advanced past the shards' ids"
+        return await advance_after_recovery(self.instance.server.handle.sessions.new, config.database, config.owner)
 
     async def _other_timeline(self, lease: LeaseState) -> str | None:
         """Return a message if PostgreSQL runs on a timeline other than the claimed one.

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 _LOGGED_AHEAD = 32  # PostgreSQL's SEQ_LOG_VALS
 _BLIND_STEPS = 1_000_000
@@ -21,7 +21,14 @@ class RecoveredSequence:
 
     @property
     def remaining_steps(self) -> int:
-        return (self.end - self.value) // self.increment
+        return max((self.end - self.value) // self.increment, 0)
+
+
+def limited_to_column(sequence: RecoveredSequence, column_bytes: int) -> RecoveredSequence:
+    """End the sequence where an integer column does. CREATE SEQUENCE makes a bigint one, whatever it feeds."""
+    limit = 1 << (8 * column_bytes - 1)
+    end = min(sequence.end, limit - 1) if sequence.increment > 0 else max(sequence.end, -limit)
+    return replace(sequence, end=end)
 
 
 def search_range(sequence: RecoveredSequence) -> tuple[int, int]:

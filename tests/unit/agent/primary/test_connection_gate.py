@@ -28,6 +28,7 @@ from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import Space, State
 from matriarch.postgres.standby_names import render_names
+from matriarch.topology import coordinator_sequences
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
 from tests.unit.support.mutants import mutated_module
 
@@ -94,7 +95,7 @@ class World:
 
         self.primary: Any = FakeInstance(
             lease=LEASE,
-            config=SimpleNamespace(number=2, required=False, desired_quorum=None),
+            config=SimpleNamespace(number=2, required=False, desired_quorum=None, is_coordinator=False),
             is_holder=True,
             primary=PrimaryState(confirmed=()),
             gate=GateState(state="closed", reason=""),
@@ -317,3 +318,23 @@ async def test_gate_waits_for_lease_of_previous_primary() -> None:
     leadership.gate_not_before = 0
     await leadership.try_open_gate()
     assert world.primary.gate.state == "open"
+
+
+@pytest.mark.parametrize(("clock_jumps", "gate"), [(False, "open"), (True, "closed")])
+async def test_coordinator_checks_the_gate_again_after_advancing_its_sequences(monkeypatch, clock_jumps, gate) -> None:
+    world = World(timeline=CLAIM, observed=CLAIM)
+    leadership = world.leadership()
+    vars(world.primary.config).update(is_coordinator=True, database="app", owner="app")
+    world.primary.server.handle.sessions = SimpleNamespace(new=None)
+    is_due = [True, False]
+
+    async def advance(*_: object) -> bool:
+        assert world.primary.gate.state == "closed"
+        world.primary.fencing.clock_jumped = clock_jumps
+        return is_due.pop(0)
+
+    monkeypatch.setattr(coordinator_sequences, "advance_after_recovery", advance)
+    await leadership.try_open_gate()
+    assert world.primary.gate.state == "closed"
+    await leadership.try_open_gate()
+    assert world.primary.gate.state == gate

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.topology.sequence_gaps import RecoveredSequence, last_skipped, search_range
+from matriarch.decide.topology.sequence_gaps import RecoveredSequence, last_skipped, limited_to_column, search_range
 
 
 @pytest.mark.parametrize(
@@ -30,3 +30,18 @@ def test_next_value_is_past_the_rows_and_one_of_the_sequence(value, increment, s
     next_value = last_skipped(sequence, furthest_id, max_connections=100) + increment
     assert (next_value - furthest_id) * increment > 0
     assert next_value in range(value, sequence.end + increment, increment)
+
+
+@pytest.mark.parametrize("increment", [1, -1])
+@pytest.mark.parametrize("column_bytes", [2, 4])
+def test_a_hundred_blind_failovers_use_under_a_tenth_of_a_narrow_column(column_bytes, increment):
+    value = 0
+    for _ in range(100):
+        sequence = RecoveredSequence(value=value, increment=increment, end=increment * (2**63 - 1), cache=1)
+        value = last_skipped(limited_to_column(sequence, column_bytes), None, max_connections=100)
+    assert 0 < value * increment < 2 ** (8 * column_bytes - 1) / 10
+
+
+def test_a_sequence_beyond_its_column_stays():
+    sequence = RecoveredSequence(value=40_000, increment=1, end=2**63 - 1, cache=1)
+    assert last_skipped(limited_to_column(sequence, 2), None, max_connections=100) == 40_000
