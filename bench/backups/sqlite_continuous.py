@@ -1,11 +1,12 @@
 """Compare continuous backups of SQLite with Litestream, while idle and under writes.
 
-    python -m bench.backups.sqlite_continuous                       100 MB and 1 GB, about 20 minutes
+    python -m bench.backups.sqlite_continuous                       100 MB and 1 GB, about 25 minutes
     python -m bench.backups.sqlite_continuous --sizes-mb 100 --seconds 60
 
 Both programs sync every 30 seconds to a local directory. Matriarch is all of `serve --continuous`, which also encrypts
 and samples statistics. The application commits one changed row at a time, as fast as it can, in WAL mode with
-`synchronous = NORMAL`. The last line of stdout is a JSON object.
+`synchronous = NORMAL`. A large file is scanned less often, so its longest gap needs `--seconds` for several scans.
+The last line of stdout is a JSON object.
 """
 
 from __future__ import annotations
@@ -79,10 +80,8 @@ def _litestream(folder: Path, interval: int) -> Sequence[object]:
     return [programs.ensure("litestream"), "replicate", "-config", config]
 
 
-CONTENDERS = (
-    Contender("Matriarch", _serve, "pages/*/*/*.enc"),
-    Contender("Litestream", _litestream, "ltx/0/*.ltx"),
-)
+SERVE = Contender("Matriarch", _serve, "pages/*/*/*.enc")
+LITESTREAM = Contender("Litestream", _litestream, "ltx/0/*.ltx")
 
 
 def _cpu_seconds(pid: int) -> float:
@@ -223,6 +222,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--seconds", type=positive, default=120, help="of writes; default: 120")
     parser.add_argument("--interval", type=positive, default=30, help="seconds between two syncs; default: 30")
     parser.add_argument("--no-day", action="store_true", help="skip the restore of a day of changes")
+    parser.add_argument("--no-peer", action="store_true", help="skip Litestream")
     args = parser.parse_args(arguments)
     load = os.getloadavg()[0]
     measurements = []
@@ -231,7 +231,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         for megabytes in args.sizes_mb:
             original = folder / "original.db"
             sqlite_data.write_database(original, megabytes * 1_000_000)
-            for contender in CONTENDERS:
+            for contender in [SERVE] if args.no_peer else [SERVE, LITESTREAM]:
                 measurements.append(measure(contender, original, folder / "run", args.interval, args.seconds))
                 say(str(measurements[-1]))
                 shutil.rmtree(folder / "run")
