@@ -508,3 +508,5 @@ async def test_the_cache_is_replaced_before_the_application_starts(world: World,
         world.env.clock_offset.seconds += 70
     assert status_and_reason(await world.reconcile("Restore", "back"), "Complete") == ("True", "Complete")
     assert (await template(), (await workload_replicas(world))["web"]) == (after, 3)
+    warnings = [e["reason"] for e in await world.kube.list("Event", world.namespace) if e["type"] == "Warning"]
+    assert ("CacheNotEmptied" in warnings) is not cache_returns

@@ -1,4 +1,4 @@
-"""`matriarch undo NAME` for a user who may create Restores, but not reach Pods."""
+"""What `matriarch undo NAME` requests and prints, with and without the report from the Job's Pod."""
 
 from __future__ import annotations
 
@@ -8,9 +8,12 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.api.restore import RestoreSpec
+from matriarch.cli.kubernetes import undo as undo_command
 from matriarch.cli.main import app
 from matriarch.cli.terminal import Exit
+from matriarch.jobs.live_spec import UndoReport
 from matriarch.kube.errors import Forbidden
+from matriarch.reports.undo import UndoResult
 from tests.unit.cli.support import Kubernetes, kubernetes
 
 __all__ = ["kubernetes"]
@@ -53,3 +56,25 @@ def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: st
         "deleteInserted": True,
         "confirm": "orders",
     }
+
+
+@pytest.mark.parametrize(
+    ("spec", "outcome", "is_stale"),
+    [({"cache": {}}, "Applied", True), ({"cache": {}}, "Previewed", False), ({}, "Applied", False)],
+)
+def test_an_applied_undo_warns_of_the_cache(kubernetes: Kubernetes, monkeypatch, spec, outcome, is_stale) -> None:
+    async def get(kind: str, namespace: str, name: str):
+        found = await Kubernetes().get(kind, namespace, name)
+        return found | {"spec": spec, "status": found["status"] | {"walArchive": {"store": "s3"}}}
+
+    async def list_backups(*_: object):
+        return [BACKUP]
+
+    async def fetch_report(*_: object):
+        return UndoReport(result=UndoResult(outcome=outcome, transaction=771))
+
+    kubernetes.get = get
+    kubernetes.list = list_backups
+    monkeypatch.setattr(undo_command, "_fetch_report", fetch_report)
+    result = CliRunner().invoke(app, ["undo", "orders", "--transaction", "771"])
+    assert (result.exit_code, "orders-cache" in result.stderr) == (Exit.OK, is_stale)

@@ -18,6 +18,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.outcome import can_attempt_restore
+from matriarch.decide.restore.cache import stale_cache_warning
 from matriarch.jobs.live_spec import REPORT_PORT, UndoReport
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
@@ -50,8 +51,9 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
         "spec": {"target": {"cluster": name}, "undo": {key: value for key, value in request.items() if value}},
     }
 
-    async def work(kube: PodClient, here: str) -> tuple[Object, UndoReport | None]:
-        backup = choose_source(await kubernetes.get_cluster(kube, here, name), await kube.list("Backup", here))
+    async def work(kube: PodClient, here: str) -> tuple[Object, Object, UndoReport | None]:
+        cluster = await kubernetes.get_cluster(kube, here, name)
+        backup = choose_source(cluster, await kube.list("Backup", here))
         restore["metadata"]["namespace"] = here
         restore["spec"]["source"] = {"backup": {"name": backup}}
         created = await kubernetes.create_restore(kube, restore)
@@ -59,14 +61,17 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
         try:
             finished = await kubernetes.wait_for(kube, created, options.timeout)
             await asyncio.wait([fetch], timeout=1)
-            return finished, fetch.result() if fetch.done() else None
+            return cluster, finished, fetch.result() if fetch.done() else None
         finally:
             fetch.cancel()
             await asyncio.gather(fetch, return_exceptions=True)
 
-    finished, report = kubernetes.call(work, options.namespace, interrupted=kubernetes.cancel_hint(restore))
+    cluster, finished, report = kubernetes.call(work, options.namespace, interrupted=kubernetes.cancel_hint(restore))
     if report is not None:
         show_report(report, options)
+        is_applied = report.result is not None and report.result.outcome == "Applied"
+        if is_applied and "cache" in cluster["spec"]:  # The Job's report knows nothing of the cache.
+            terminal.warn(stale_cache_warning(name))
     elif kubernetes.is_true(finished, "Failed"):
         failure = kubernetes.condition(finished, "Failed")
         terminal.fail(Refused(failure["message"], reason=failure["reason"]))

@@ -31,6 +31,7 @@ from matriarch.controller.writes import apply_status, record_restore_start
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import status_of
 from matriarch.decide.restore import later_writes
+from matriarch.decide.restore.cache import cache_timeout_warning
 from matriarch.decide.restore.facts import RestorePlan
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.kube.client import Object
@@ -145,6 +146,9 @@ async def _record_events(env: Env, view: RestoreView, status: RestoreStatus, pla
         await env.recorder.record(resource, "RestoreComplete", messages["Complete"], kind="Normal")
         if warning := messages.get(later_writes.CONDITION):
             await env.recorder.record(resource, later_writes.CONDITION, warning, kind="Warning")
+        if view.facts.is_emptying_cache:
+            warning = cache_timeout_warning(view.context.name)
+            await env.recorder.record(resource, "CacheNotEmptied", warning, kind="Warning")
     elif plan.step is not view.step and plan.step is not None:
         await env.recorder.record(resource, "StepBegins", f"Step {plan.step} has started.", kind="Normal")
 

@@ -28,7 +28,7 @@ GATE_TIMEOUT = timedelta(minutes=5)
 """How long the instances may take to start refusing clients, or to admit them again."""
 
 CACHE_TIMEOUT = timedelta(minutes=1)
-"""How long the application waits for an empty cache. By then the old Pod gets no connections, even on a lost node."""
+"""How long the application waits for an empty cache. The Restore then completes with a warning."""
 
 POLL_INTERVAL = timedelta(seconds=2)
 
@@ -127,7 +127,10 @@ def await_open_gate(facts: RestoreFacts) -> RestorePlan:
 
 def start_application(facts: RestoreFacts) -> RestorePlan:
     """Scale the workloads that this Restore stopped back to their previous replica counts."""
-    if facts.is_emptying_cache and not is_overdue(facts, CACHE_TIMEOUT):
+    if facts.is_emptying_cache and is_overdue(facts, CACHE_TIMEOUT):
+        # Finish in this reconcile, which knows the cause for the final message. That also starts the workloads.
+        return done(facts, RestoreStep.START_APPLICATION)
+    if facts.is_emptying_cache:
         verdict = Verdict.working("StartingApplication", "Waiting for the cache to restart empty.")
         return in_progress(facts, RestoreStep.START_APPLICATION, verdict, again=POLL_INTERVAL)
     stopped = tuple(w for w in facts.workloads if w.stopped_by == facts.uid)

@@ -7,6 +7,7 @@ from datetime import timedelta
 
 from matriarch.common.reasons import Reason
 from matriarch.decide.jobs import MAX_JOBS, REQUEUE_DELAY, Phase
+from matriarch.decide.restore.cache import cache_timeout_warning, stale_cache_warning
 from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestorePlan, RestoreStep, StepState, Workload
 from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_job, delay_verdict
@@ -104,8 +105,7 @@ def complete(facts: RestoreFacts) -> RestorePlan:
         result = facts.work.result
         message = " ".join((result.message, *result.warnings)) if result else "The Job succeeded; its result is lost."
         if facts.has_cache:
-            restart = f"kubectl rollout restart deployment {facts.target_name}-cache"
-            message += f" The cache may be stale once live rows have changed; `{restart}` empties it."
+            message = f"{message} {stale_cache_warning(facts.target_name)}"
     if facts.mode is Mode.RECOVER:
         message = (
             f"Restored into {facts.target_name}, which accepts writes; status.recovered shows the point that "
@@ -126,6 +126,8 @@ def complete(facts: RestoreFacts) -> RestorePlan:
                 f"{message} Earlier backups and WAL remain in the folder {facts.left} of the backup stores, "
                 "where retention does not apply: delete it when they are no longer needed."
             )
+    if facts.is_emptying_cache:
+        message = f"{message} {cache_timeout_warning(facts.target_name)}"
     return RestorePlan(
         phase=Phase.COMPLETE,
         verdict=Verdict.ready("Complete", message),

@@ -178,6 +178,22 @@ def test_gate_reopens_and_the_application_restarts(mode: Mode) -> None:
     assert finished.phase is Phase.COMPLETE
 
 
+@pytest.mark.parametrize("mode", IN_PLACE)
+@pytest.mark.parametrize("is_emptying", [True, False])
+def test_restore_reports_a_cache_that_was_not_emptied_in_time(mode: Mode, *, is_emptying: bool) -> None:
+    overdue = facts(mode, RestoreStep.START_APPLICATION, hold=RUNS_OLD_DATA, step_started=LATE, has_cache=True)
+    plan = plan_restore(replace(overdue, is_emptying_cache=is_emptying))
+    assert plan.phase is Phase.COMPLETE
+    assert ("orders-cache" in plan.verdict.message) is is_emptying
+
+
+@pytest.mark.parametrize("mode", [Mode.TABLES, Mode.UNDO])
+@pytest.mark.parametrize("has_cache", [True, False])
+def test_restore_beside_clients_reports_that_the_cache_may_be_stale(mode: Mode, *, has_cache: bool) -> None:
+    finished = facts(mode, steps=dict.fromkeys(STEPS[mode], StepState.DONE), has_cache=has_cache)
+    assert ("orders-cache" in plan_restore(finished).verdict.message) is has_cache
+
+
 @pytest.mark.parametrize("mode", list(Mode))
 def test_clients_are_kept_out_from_before_the_safety_backup_until_the_data_is_replaced(mode: Mode) -> None:
     closed_steps = {step for step in STEPS[mode] if refuses_clients(states_at_step(mode, step))}
