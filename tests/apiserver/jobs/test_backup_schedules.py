@@ -201,6 +201,14 @@ async def test_schedule_reports_a_missing_cluster(world: World) -> None:
     assert len(await world.kube.list("Backup", world.namespace)) == 1
 
 
+@pytest.mark.parametrize(("login", "backups"), [({}, 1), ({"user": "replicator"}, 0)], ids=["Matriarch", "other"])
+async def test_replica_cluster_of_a_matriarch_source_is_backed_up_at_once(world: World, login, backups: int) -> None:
+    source = {"host": "primary.example.com", "secret": {"name": "source"}, **login}
+    await world.create_cluster(replica={"enabled": True, "source": source})
+    await world.create("BackupSchedule", "rare", {"cluster": "orders", "cron": "0 0 29 2 *"})
+    assert len((await world.reconcile("BackupSchedule", "rare"))["status"]["active"]) == backups
+
+
 @pytest.mark.core
 async def test_only_the_first_active_schedule_backs_up_at_once(world: World) -> None:
     await world.create_store_secret()

@@ -292,8 +292,14 @@ def _good_backups(context: BackupContext, replacement: _Replacement) -> list[Obj
 
 
 def can_start(context: BackupContext) -> bool:
+    """These backups read the primary, which a replica cluster lacks."""
+    return context.cluster is not None and not context.cluster.is_replica and is_in_service(context)
+
+
+def is_in_service(context: BackupContext) -> bool:
+    """Return whether the cluster has a store and a ready instance, and no operation is replacing its data."""
     cluster = context.cluster
-    if cluster is None or not context.stores or cluster.metadata.deletion_timestamp or cluster.is_replica:
+    if cluster is None or not context.stores or cluster.metadata.deletion_timestamp:
         return False
     status = cluster.status
     is_bootstrapping = status.bootstrap is not None and status.bootstrap.phase in (

@@ -62,6 +62,7 @@ from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.topology.schedule import SCHEDULE_OF
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
+from matriarch.postgres.source_conninfo import SOURCE_ROLE
 from matriarch.resources.backup import SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
 
 RETENTION_POLL = 60.0  # seconds between polls of a retention Job, which may be stuck waiting
@@ -231,7 +232,11 @@ def _wants_first_backup(schedule: BackupSchedule, context: BackupContext) -> boo
 def _has_data(context: BackupContext) -> bool:
     if context.cluster is None or is_searching(context.cluster):
         return False
-    return base_backup.can_start(context) and all(map(is_finished, context.restores))
+    # Another kind of source lacks the role for backups. The first one then waits for the promotion.
+    replica = context.cluster.spec.replica
+    if replica is not None and replica.enabled and replica.source.user not in (None, SOURCE_ROLE):
+        return False
+    return base_backup.is_in_service(context) and all(map(is_finished, context.restores))
 
 
 def _missing(schedule: Object, context: BackupContext) -> timedelta | None:
