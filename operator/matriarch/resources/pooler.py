@@ -103,7 +103,7 @@ def _settings(blueprint: Blueprint, defaults: PoolerDefaults) -> Object:
 
 
 def _account(blueprint: Blueprint, defaults: PoolerDefaults) -> list[Object]:
-    """Build the pooler's RBAC objects. It may only read the Services' EndpointSlices, and the route of an Import."""
+    """Build the pooler's RBAC objects. It may only read its EndpointSlices, its ConfigMap and an Import's route."""
     name = names.pooler(blueprint.name)
     read = ["get", "list", "watch"]
     rules = [
@@ -111,6 +111,7 @@ def _account(blueprint: Blueprint, defaults: PoolerDefaults) -> list[Object]:
             "discovery.k8s.io", "endpointslices", read, [f"{blueprint.name}-{suffix}" for suffix in defaults.suffixes]
         ),
         policy_rule("", "secrets", read, [route_secret(blueprint.name)]),
+        policy_rule("", "configmaps", read, [name]),
     ]
     account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": _metadata(blueprint, name)}
     return [account, *bound_role(_metadata(blueprint, name), name, rules)]

@@ -12,6 +12,7 @@ from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application as workloads
 from matriarch.jobs.migration_spec import SEARCH_INDEXES_VARIABLE
+from matriarch.postgres.config.pgbouncer import SCHEMA_REVISION
 from matriarch.postgres.temporary_login import TOOL_LOGIN
 from tests.apiserver.backup_world import status_and_reason, task_of
 from tests.apiserver.migration_resource.application import RESTORING, application_replicas
@@ -39,6 +40,19 @@ async def test_a_migration_is_ready_on_a_replica_cluster_and_runs_after_its_prom
     assert await world.jobs() == []
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"replica": {"enabled": False}}})
     await reconcile_until(world, "UpToDate", migration_result(0))
+
+
+@pytest.mark.parametrize("failure", [None, "MigrationFailed"])  # The files before a failed one stay applied.
+async def test_a_deploy_is_announced_to_the_poolers(world, failure):
+    async def annotations():
+        return (await world.kube.get("ConfigMap", world.namespace, "orders-pooler"))["metadata"].get("annotations", {})
+
+    await start_migration(world, backup={"enabled": False})
+    await world.create("ConfigMap", "orders-pooler", data={})
+    await reconcile_until(world, "Deploying")
+    assert SCHEMA_REVISION not in await annotations()
+    await reconcile_until(world, failure or "UpToDate", migration_result(0, failure))
+    assert SCHEMA_REVISION in await annotations()
 
 
 async def test_the_check_learns_the_search_indexes_of_its_database(world):

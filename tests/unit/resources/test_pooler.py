@@ -123,8 +123,9 @@ def test_pods_are_restricted_spread_and_never_taken_for_instances() -> None:
     assert container["image"] == "operators:1", "a user's image need not have PgBouncer"
 
 
-def test_the_account_may_watch_only_its_slices_and_its_route() -> None:
-    rule, route = manifests(mode="both")["Role", "orders-pooler"]["rules"]
+def test_the_account_may_watch_only_its_slices_its_route_and_its_settings() -> None:
+    rule, route, settings = manifests(mode="both")["Role", "orders-pooler"]["rules"]
+    assert settings == {**rule, "apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["orders-pooler"]}
     assert route == {**rule, "apiGroups": [""], "resources": ["secrets"], "resourceNames": ["orders-pooler-route"]}
     assert rule["resourceNames"] == ["orders-rw", "orders-ro"]
     assert set(rule["verbs"]) == {"get", "list", "watch"}

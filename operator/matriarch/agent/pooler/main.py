@@ -35,7 +35,7 @@ from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.pod_namespace import require_own_namespace
 from matriarch.kube.client import Kube, Object
-from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE
+from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, SCHEMA_REVISION
 from matriarch.postgres.import_route import ROUTE_KEY, Route, route_secret
 
 log = logging.getLogger("matriarch.pooler")
@@ -120,6 +120,8 @@ class Pooler:
         self.up = False
         self.endpoints: frozenset[str] | None = None
         """The Service's endpoint addresses as of the last change that was applied to PgBouncer."""
+        self.schema_revision: str | None = None
+        """The last value of the annotation `SCHEMA_REVISION`, or None before the ConfigMap has been read."""
 
     async def run(self) -> int:
         """Run until PgBouncer exits or a signal arrives. Return the exit code, which is 0 after SIGTERM."""
@@ -135,6 +137,7 @@ class Pooler:
         await control.start()
         jobs = {"files": self._files, "Service": self._service, "health": self._health, "metrics": self._metrics}
         jobs |= {"route": self._route, "forwarding": self.forwarding.run, "heap trimming": trim_heap}
+        jobs["schema"] = self._schema
         if self.gate is not None:
             jobs["primary"] = self.gate.run
         tasks = [asyncio.create_task(keep_running(name, job)) for name, job in jobs.items()]  # type: ignore[arg-type]
@@ -213,6 +216,15 @@ class Pooler:
         self.has_read_route = True
         async for event, secret in self.kube.watch("Secret", self.env.namespace, name=name):
             self.forwarding.set_route(_read_route(None if event == "DELETED" else secret))
+
+    async def _schema(self) -> None:
+        """Drop the prepared statements after a deploy. Each server connection closes once its client releases it."""
+        async for _, settings in self.kube.watch("ConfigMap", self.env.namespace, name=f"{self.env.cluster}-pooler"):
+            revision = (settings["metadata"].get("annotations") or {}).get(SCHEMA_REVISION, "")
+            if self.schema_revision not in (None, revision):
+                log.info("replacing the server connections after a deploy")
+                await self.console.query("RECONNECT")
+            self.schema_revision = revision
 
     async def _service(self) -> None:
         """Watch the Service's endpoints. A change means a new primary for `rw`, or a changed set of replicas."""

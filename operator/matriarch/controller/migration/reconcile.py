@@ -14,6 +14,7 @@ from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_ab
 from matriarch.controller.metrics.registry import METRICS, forget
 from matriarch.controller.migration import children, topology
 from matriarch.controller.migration.gather import Gathered, gather, with_probe
+from matriarch.controller.migration.poolers import announce_deploy
 from matriarch.controller.migration.search_indexes import add_search_indexes
 from matriarch.controller.migration.status import migration_gauges, migration_status
 from matriarch.controller.migration.tool_login import grant_tool_login, revoke_tool_login
@@ -129,8 +130,11 @@ async def _record(env: Env, resource: Object, gathered: Gathered, plan: Migratio
     is_checked = run is not None and run.step is MigrationStep.CHECK and gathered.facts.result is not None
     is_job_over = (is_checked and not gathered.job.active) or _position(gathered.facts) != _position(plan)
     if run is not None and is_job_over:
-        # This comes first, because the status lets the cluster's next Migration create the same login.
-        await revoke_tool_login(env, Migration.model_validate(resource), run, gathered.cluster, gathered.target)
+        # These come first. The status lets the next Migration create the same login, and the application start.
+        migration = Migration.model_validate(resource)
+        await revoke_tool_login(env, migration, run, gathered.cluster, gathered.target)
+        if run.step is MigrationStep.DEPLOY:
+            await announce_deploy(env, migration, run)
     metadata = resource["metadata"]
     previous = status_of(resource)
     resolve = (metadata.get("annotations") or {}).get(RESOLVE)

@@ -16,6 +16,8 @@ LOOKUP_DATABASE = "postgres"
 
 CONSOLE_USER = "pgbouncer"
 """The user name under which PgBouncer's own OS user can open the admin console over the Unix socket."""
+SCHEMA_REVISION = "matriarch.dev/schema-revision"
+"""The annotation on the poolers' ConfigMap that changes after each deploy of a Migration."""
 CONSOLE_DATABASE = "pgbouncer"
 
 RELAY_PORT = 5433
