@@ -82,6 +82,17 @@ async def test_the_application_stays_stopped_until_the_migration_is_deleted(worl
     assert await application_replicas(world) == 2
 
 
+async def test_a_migration_continues_when_its_application_is_applied_later(world):
+    await start_migration(world, applicationSelector={"matchLabels": {"app": "late"}})
+    stalled = await reconcile_until(world, "MissingApplication")
+    assert status_and_reason(stalled, "Stalled") == ("True", "MissingApplication")
+    assert (await world.reconcile("Migration", "shop"))["status"] == stalled["status"]
+
+    await world.kube.patch("Deployment", world.namespace, "works", {"metadata": {"labels": {"app": "late"}}})
+    await reconcile_until(world, "UpToDate", migration_result(0))
+    assert await application_replicas(world) == 2
+
+
 async def test_a_failure_sets_the_metric_and_waits_for_a_retry(world):
     await start_migration(world, backup={"enabled": False})
     failed = await reconcile_until(world, "LockTimeout", migration_result(1, "LockTimeout"))

@@ -63,7 +63,7 @@ def migration_last(cluster, objects):
 
 def schedules_and_application_last(cluster, objects):
     apply(cluster, objects, without=["BackupSchedule", "MaintenanceSchedule", "Deployment"])
-    wait_for(cluster, "Ready", "migration/codepal")
+    wait_for(cluster, "Stalled", "migration/codepal")  # Its selector matches nothing yet.
     apply(cluster, objects)
 
 

@@ -24,6 +24,7 @@ from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
 from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, MigrationStep, Run
+from matriarch.decide.migration.plan import awaits_application
 from matriarch.decide.migration.revision import current_revision
 from matriarch.decide.objects import condition_of, has_ended, is_owned_by, parse_time, status_of
 from matriarch.decide.operations.holder import ALL, HIBERNATION, MIGRATION, RESTORE, Operation, find_holder, waiting_for
@@ -102,6 +103,8 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         data_replaced=any("inPlace" in r["spec"] and is_changing_data(r) for r in others),
         restored_at=parse_time(max(filter(None, completed), default=None)),
     )
+    if facts.selector and awaits_application(run):
+        facts = replace(facts, workloads=await read_workloads(env, metadata.namespace, facts.selector, ends=True))
     if run is None or run.step is None:
         return Gathered(facts, cluster, target)
     backup = backup_name(migration, run)

@@ -26,6 +26,7 @@ from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job, stalled_backup
 
 SUPERSEDED = "Superseded"
+MISSING_APPLICATION = "MissingApplication"
 INTERRUPTED = "DeployInterrupted"
 """The deploy's Job ended without a result, so only the database can tell what was applied."""
 
@@ -99,11 +100,18 @@ def asks_for_turn(run: Run) -> bool:
     return run.step in (MigrationStep.CHECK, MigrationStep.DEPLOY) or (run.step is not None and run.is_preparing)
 
 
+def awaits_application(run: Run | None) -> bool:
+    """Return whether the run has ended because its selector matched no workload."""
+    return run is not None and run.step is None and run.error is not None and run.error.reason == MISSING_APPLICATION
+
+
 def _idle(facts: MigrationFacts) -> MigrationPlan:
     last = facts.run
     changed = last is None or last.revision != facts.revision or (last.error and last.error.reason == SUPERSEDED)
     # A Restore may have removed migrations. It may also have been meant to, so they are not deployed again unasked.
     restored = last is not None and not facts.own_tool and _restored_since(facts, last)
+    if awaits_application(last) and facts.workloads and not restored:  # It was applied after the Migration.
+        changed = True
     if last is not None and not changed and not restored:
         return MigrationPlan(last, _final_verdict(facts, last))
     if facts.obstacle is not None:
@@ -163,7 +171,7 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
         return _fail(facts, run, Failure("DatabaseRestored", message))
     if facts.selector is not None and not facts.workloads:
         message = f"applicationSelector matches no Deployment or StatefulSet in this namespace. {_UNCHANGED}"
-        return _fail(facts, run, Failure("MissingApplication", message))
+        return _fail(facts, run, Failure(MISSING_APPLICATION, message))
     if (waiting := _wait_for_turn(facts, run, beside_backups=not facts.backs_up)) is not None:
         return waiting
     if facts.selector is None:
@@ -360,6 +368,9 @@ def _final_verdict(facts: MigrationFacts, run: Run) -> Verdict:
         return Verdict.ready("UpToDate", "All migrations are applied.")
     if run.error.reason == SUPERSEDED:
         return Verdict.working(SUPERSEDED, run.error.message)
+    if run.error.reason == MISSING_APPLICATION:
+        next_step = "The Migration continues once the application exists. Otherwise correct or remove the selector."
+        return Verdict.stalled(MISSING_APPLICATION, f"{run.error.message} {next_step}")
     message = with_next_step(run.error.message, next(iter(facts.failed_migrations), None))
     return Verdict.stalled(run.error.reason, message)
 

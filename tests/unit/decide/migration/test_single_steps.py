@@ -134,3 +134,11 @@ CHECKED = {"job": SUCCEEDED, "result": Result(ok=True), "pending": 1}
 )
 def test_a_run_waits_only_where_it_must(step, facts, other, reason):
     assert decide(step, operations=(Operation(other, "other"),), **facts).verdict.reason == reason
+
+
+@pytest.mark.parametrize(("restored_at", "check_only"), [(None, False), (LATER, True)])
+def test_a_late_application_starts_a_deploy_unless_the_database_was_restored(restored_at, check_only):
+    refused = replace(RUN, selector=None, error=Failure("MissingApplication", "No workload matches."))
+    assert decide(None, refused, workloads=()).verdict.reason == "MissingApplication"
+    run = decide(None, refused, restored_at=restored_at).run
+    assert (run.number, run.step, run.check_only) == (2, MigrationStep.CHECK, check_only)
