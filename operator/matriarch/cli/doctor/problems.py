@@ -18,6 +18,7 @@ _CHECK_BY_TYPE: Mapping[str, tuple[Area, str]] = {
     "ReplicaCurrent": ("replication", "sync"),
     "WritersConsistent": ("replication", "sync"),
     "DataIntact": ("backups", "integrity"),
+    "DataChecked": ("backups", "integrity"),
     "PredecessorFound": ("backups", "predecessor"),
     "WritesNotRestored": ("backups", "restore"),
     "Restorable": ("backups", "drill"),
@@ -36,7 +37,7 @@ _REPLICATION_CHECK_BY_REASON = {
     "Unreachable": "network",
     "InvalidSpec": "settings",
 }
-_CHECKED_ADVICE = ("Advice", "InstancesSpread", "VolumesExpanded", "BackupKeySaved")
+_CHECKED_ADVICE = ("Advice", "DataChecked", "InstancesSpread", "VolumesExpanded", "BackupKeySaved")
 
 
 def checks_of(problems: Iterable[Problem], area: Area) -> list[Check]:

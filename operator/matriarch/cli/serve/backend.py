@@ -69,7 +69,7 @@ class LocalBackend:
             self.repository,
             self.continuous,
             probe=self._cached_read(database.probe, STATE_MAX_AGE),
-            damage=Cached(lambda: self.read_database(database.find_damage), STATE_MAX_AGE, idle_factor=CHECK_PAUSES),
+            check=Cached(lambda: self.read_database(database.check_data), STATE_MAX_AGE, idle_factor=CHECK_PAUSES),
             migrations=self._migrations,
         )
         self.repository.assess = self.assess

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from itertools import pairwise
 
 from matriarch.backup.continuous import BASE_SCHEDULE
-from matriarch.cli.serve.database import Probe
+from matriarch.cli.serve.database import DataCheck, Probe
 from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.settings import NO_KEY, BackupPolicy
 from matriarch.cli.serve.store_reader import StoreContents
@@ -195,6 +195,12 @@ def probe_conditions(probe: Probe) -> Iterator[Condition]:
             "After a repair, pg_stat_reset() clears this."
         )
         yield Condition("DataIntact", "False", "ChecksumFailure", message)
+
+
+def check_conditions(check: DataCheck) -> Iterator[Condition]:
+    if check.failure is not None:
+        message = f"The database's current pages have not been checked for damage. {check.failure}"
+        yield Condition("DataChecked", "False", getattr(check.failure, "reason", "Unavailable"), message)
 
 
 def drill_conditions(drill: LastDrill) -> Iterator[Condition]:

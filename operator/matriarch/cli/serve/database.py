@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Protocol
 
 from matriarch.cli.standalone.transfer import Transfer
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import Node
 from matriarch.jobs.result import RestoreResult
@@ -38,6 +38,14 @@ class Probe:
     replication_nodes: tuple[Node, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class DataCheck:
+    damage: Corrupt | None = None
+    """The finding of the last check that finished. None means that no damage is known."""
+    failure: MatriarchError | None = None
+    """Why the current data could not be checked."""
+
+
 class Database(Protocol):
     engine: models.Engine
     name: str
@@ -49,8 +57,8 @@ class Database(Protocol):
 
     async def probe(self) -> Probe: ...
 
-    async def find_damage(self) -> Corrupt | None:
-        """Check the data, where that is cheap. None means that no damage is known."""
+    async def check_data(self) -> DataCheck:
+        """Check the data, where that is cheap."""
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         """Complete the task with a request's options. Raises Refused if the engine lacks one of them."""

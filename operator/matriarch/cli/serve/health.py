@@ -11,13 +11,13 @@ from matriarch.cli.serve import conditions
 from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.conditions import StoreFacts
 from matriarch.cli.serve.continuous import ContinuousBackup
-from matriarch.cli.serve.database import Database, Probe
+from matriarch.cli.serve.database import Database, DataCheck, Probe
 from matriarch.cli.serve.settings import Settings
 from matriarch.cli.serve.store_reader import STORE_TIMEOUT, StoreContents, StoreReader
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.backups import outcomes
 from matriarch.common.cache import Cached
-from matriarch.common.errors import Corrupt, MatriarchError
+from matriarch.common.errors import MatriarchError
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, assess
 from matriarch.decide.maintenance.report import RunReport
@@ -44,16 +44,16 @@ class HealthReader:
     backups: Backups
     continuous: ContinuousBackup
     probe: Cached[Probe]
-    damage: Cached[Corrupt | None]
+    check: Cached[DataCheck]
     migrations: Cached[list[models.Migration]]
 
     async def read(self, *, may_be_stale: bool) -> LocalState:
         """With `may_be_stale`, a slow store, integrity check or migration history reports its previous result."""
         result = await self._probe()
         probe = result if isinstance(result, Probe) else None
-        stores, damage, migrations = await asyncio.gather(
+        stores, check, migrations = await asyncio.gather(
             asyncio.gather(*(self._store_facts(store, result, may_be_stale) for store in self.backups.stores)),
-            self._damage(probe, may_be_stale),
+            self._check(probe, may_be_stale),
             self._migrations(probe, may_be_stale),
         )
         url = self.settings.url
@@ -63,7 +63,7 @@ class HealthReader:
         now = datetime.now(UTC)
 
         (backed_up, worst_store), *other_stores = self._judge_stores(stores, now)
-        found = [conditions.availability_condition(self.database.address, damage or result), backed_up]
+        found = [conditions.availability_condition(self.database.address, check.damage or result), backed_up]
         found += [condition for condition, _ in other_stores if condition.status == "False"]
         if probe is not None:
             found += [*conditions.probe_conditions(probe), *probe.replication_faults]
@@ -93,9 +93,10 @@ class HealthReader:
         elif until is not None and probe is not None and probe.is_behind:
             until = min(until, probe.replayed_at) if probe.replayed_at else None
 
+        advice = (*conditions.check_conditions(check), *conditions.offsite_conditions(self.settings.stores))
         facts = HealthFacts(
             now=now,
-            conditions=(*found, *conditions.offsite_conditions(self.settings.stores)),
+            conditions=(*found, *advice),
             nodes=probe.replication_nodes if probe else (),
             recoverable_until=until,
             is_continuous=policy.continuous or is_archived,
@@ -109,11 +110,11 @@ class HealthReader:
         except MatriarchError as error:
             return error
 
-    async def _damage(self, probe: Probe | None, may_be_stale: bool) -> MatriarchError | None:
+    async def _check(self, probe: Probe | None, may_be_stale: bool) -> DataCheck:
         with contextlib.suppress(MatriarchError):  # A restore is running.
             if probe is not None:
-                return await (self.damage.latest(STORE_TIMEOUT) if may_be_stale else self.damage.get())
-        return None
+                return await (self.check.latest(STORE_TIMEOUT) if may_be_stale else self.check.get()) or DataCheck()
+        return DataCheck()
 
     async def _migrations(self, probe: Probe | None, may_be_stale: bool) -> list[models.Migration]:
         with contextlib.suppress(MatriarchError):  # `doctor migrations` and their own route explain it.

@@ -10,7 +10,7 @@ from typing import Any
 
 import asyncpg
 
-from matriarch.cli.serve.database import Probe, node, refuse_options
+from matriarch.cli.serve.database import DataCheck, Probe, node, refuse_options
 from matriarch.cli.standalone.replication_state import ReplicationState, read_replication
 from matriarch.cli.standalone.transfer import Transfer, require_application_restored, selected_databases
 from matriarch.common.cache import Cached
@@ -97,8 +97,9 @@ class PostgresDatabase:
             replication_nodes=replication.nodes,
         )
 
-    async def find_damage(self) -> None:
+    async def check_data(self) -> DataCheck:
         """PostgreSQL checks each page that it reads, and `probe` reports the failures."""
+        return DataCheck()
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         refuse_options(options, ("method", "format", "jobs"))

@@ -13,7 +13,7 @@ from typing import Any
 import apsw
 
 from matriarch.backup.sqlite.pages.states import StoredState
-from matriarch.cli.serve.database import Probe, node, refuse_options
+from matriarch.cli.serve.database import DataCheck, Probe, node, refuse_options
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
@@ -64,22 +64,22 @@ class SqliteDatabase:
         storage: models.Storage = {"volumeBytes": volume.total, "databaseBytes": size, "freeBytes": volume.free}
         return Probe(apsw.sqlite_lib_version(), [node(self._path.name, "master-1", "primary")], storage)
 
-    async def find_damage(self) -> Corrupt | None:
+    async def check_data(self) -> DataCheck:
         """Check the pages if the file has changed. This blocks no writer."""
         reader = Reader(self._path, CHECK_TIMEOUT)
         try:
-            return await asyncio.to_thread(self._find_damage, reader)
+            return await asyncio.to_thread(self._check_data, reader)
         finally:
             reader.stop.set()
 
-    def _find_damage(self, reader: Reader) -> Corrupt | None:
+    def _check_data(self, reader: Reader) -> DataCheck:
         try:
             files = [path.stat() for path in (self._path, sidecar_path(self._path, "-wal")) if path.exists()]
-        except OSError:
-            return None
+        except OSError:  # The probe reports a file that is gone.
+            return DataCheck()
         version = [(file.st_ino, file.st_size, file.st_mtime_ns) for file in files]
         if version == self._checked_version:
-            return self._damage
+            return DataCheck(self._damage)
         try:
             faults: tuple[str, ...] = ()
             if sum(file.st_size for file in files) <= MAX_CHECKED_BYTES:
@@ -87,10 +87,10 @@ class SqliteDatabase:
             self._damage = database.damaged(self._path, "; ".join(faults[:3])) if faults else None
         except Corrupt as error:
             self._damage = error
-        except MatriarchError:  # The file is busy, so the next poll tries again.
-            return self._damage
+        except MatriarchError as error:  # The file is busy or the disk is slow, so the next poll tries again.
+            return DataCheck(self._damage, failure=error)
         self._checked_version = version
-        return self._damage
+        return DataCheck(self._damage)
 
     def _check_pages(self, connection: apsw.Connection) -> tuple[str, ...]:
         check_length(connection, self._path)

@@ -68,6 +68,7 @@ RULES: Mapping[str, Rule] = {
     "CacheAvailable": Rule("search", "warning", "Read the events of the cache's Pod."),
     # Advice
     "Advice": Rule("database", "info", "Review the setting.", "True"),
+    "DataChecked": Rule("data", "info", "If this lasts, run `matriarch inspect integrity`."),
     "InstancesSpread": Rule("replication", "info", "Spread the instances, one replica at a time."),
     "BackupKeySaved": Rule("backups", "info", "Save a copy of the key outside Kubernetes."),
     "BackupsEncrypted": Rule("backups", "info", "Turn encryption on, unless the store encrypts."),
