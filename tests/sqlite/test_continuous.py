@@ -3,8 +3,10 @@
 import json
 import secrets
 import shutil
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
+import apsw
 import pytest
 
 from dev.clients.kubectl import wait
@@ -150,6 +152,30 @@ def test_target_selects_a_state_or_a_backup(project, times):
     assert project.json("restore", "--to", "file:b.db", "--backup", preview["backup_name"])["rows"] == 2
     assert "[TargetTooEarly]" in project.run("restore", "--to", URL, "--target-time", "2020-01-01T00:00:00Z").stderr
     assert project.run("restore", "--to", URL, "--target-time", "2020-01-01T00:00:00").returncode == 2
+
+
+def test_preview_works_while_the_application_runs(project, times):
+    arguments = ("restore", "--to", URL, "--target-time", times[1])
+    with closing(apsw.Connection(str(project.database))) as application:
+        application.execute("PRAGMA journal_mode = WAL; SELECT count(*) FROM note").fetchall()
+        preview = project.run(*arguments, "--dry-run", "-o", "json")
+        assert preview.returncode == 0, preview.stderr
+        assert json.loads(preview.stdout)["state_time"] == time_of(change_sets(project)[1])
+        assert json.loads(preview.stdout)["replaces"]
+        assert "warning" in preview.stderr
+        assert "[DatabaseInUse]" in project.run(*arguments, "--yes").stderr
+    assert notes(project.database) == 5
+
+
+def test_restore_names_the_store_that_has_the_state(project, times):
+    """The other store has the newest backup."""
+    first = project.store.address
+    project.store_options = []
+    project.json("backup", "--url", URL, "--store", "added")
+    project.environment["BACKUP_STORE"] = f"{first},added"
+    result = project.run("restore", "--to", "file:a.db", "--target-time", times[0])
+    assert notes(project.folder / "a.db") == 3
+    assert first in result.stderr
 
 
 def test_target_after_the_last_state_is_a_warning(project, times):

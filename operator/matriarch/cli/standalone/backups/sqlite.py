@@ -72,7 +72,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
     def prepare() -> tuple[Store, OpenedManifest, StoredState | None, bool]:
         opened, state = _choose(access, target, allow_unencrypted=options.allow_unencrypted)
         with undisturbed(path, access.stop, SCAN_TIMEOUT):
-            replaces = _replaces_data(opened, path, in_place=options.in_place)
+            replaces = _replaces_data(opened, path, options)
         return state.store if state else access.open_cluster(), opened, state, replaces
 
     store, opened, state, replaces = access.call(prepare, "reading manifests")
@@ -136,12 +136,12 @@ def _show_restored(done: RestoreResult, path: Path) -> None:
         note(printable(f"the replaced database is kept as {kept}; delete it when you no longer need it"))
 
 
-def _replaces_data(opened: OpenedManifest, path: Path, *, in_place: bool) -> bool:
+def _replaces_data(opened: OpenedManifest, path: Path, options: RestoreOptions) -> bool:
     """Return whether `path` holds anything. Raises Refused if it is in use or is another database."""
     with database.translate_errors(path):
         if not path.is_file() or not path.stat().st_size:
             return False
-        in_use.require_unused(path.resolve())
+        _check_unused(path, is_preview=options.dry_run)
     try:
         with database.open_database(path) as connection:
             if database.is_empty(connection):
@@ -149,7 +149,7 @@ def _replaces_data(opened: OpenedManifest, path: Path, *, in_place: bool) -> boo
             tables = database.table_names(connection)
     except Corrupt:
         tables = []
-    if not in_place and not identity.is_same_database(opened, path, tables):
+    if not options.in_place and not identity.is_same_database(opened, path, tables):
         assert opened.body.sqlite is not None
         raise Refused(
             printable(f"{opened.body.name} is a backup of {opened.body.sqlite.path}, not of {path}. ")
@@ -157,3 +157,13 @@ def _replaces_data(opened: OpenedManifest, path: Path, *, in_place: bool) -> boo
             reason=Reason.TARGET_NOT_EMPTY,
         )
     return True
+
+
+def _check_unused(path: Path, *, is_preview: bool) -> None:
+    """A preview only warns, because it helps to choose a time before the application is stopped."""
+    try:
+        in_use.require_unused(path.resolve())
+    except Refused as error:
+        if not is_preview or error.reason != Reason.DATABASE_IN_USE:
+            raise
+        warn(f"The restore itself would be refused now. {error}")

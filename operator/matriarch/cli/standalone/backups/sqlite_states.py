@@ -74,6 +74,8 @@ def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) 
 
 
 def open_base(access: StoreAccess, state: StoredState, *, allow_unencrypted: bool) -> OpenedManifest:
+    if len(access.specs) > 1:  # The state may be in another store than the newest backup.
+        terminal.note(f"reading the changes in {state.store.address}")
     return find_trusted(state.store, state.manifest.body.name, access.keys, allow_unencrypted)
 
 
