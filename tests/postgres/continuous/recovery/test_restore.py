@@ -69,6 +69,25 @@ def test_plain_restore_goes_to_the_end_unless_the_database_was_emptied(new_serve
     assert server.notes() == [1, 2, 3, 4]
 
 
+@pytest.mark.parametrize("last_commit", ["before the backup", "in the same segment", "in an earlier segment"])
+def test_dropped_database_returns_although_nothing_was_committed_after_the_target(new_server, new_project, last_commit):
+    server = new_server(15)
+    server.add_note(1)
+    project = new_project(server, BACKUP_SCHEDULE="off")
+    project.serve().await_event("BaseBackupComplete")
+    if last_commit != "before the backup":
+        server.sql("INSERT INTO note SELECT generate_series(2, 500)")  # several pages of WAL
+    if last_commit == "in an earlier segment":
+        project.await_archived()
+    expected = server.notes()
+    before_mistake = server.now()
+    server.sql("DROP DATABASE shop WITH (FORCE)", database="postgres")
+
+    project.run("restore", "--yes", "--target-time", before_mistake)
+
+    assert server.notes() == expected
+
+
 def test_empty_successor_does_not_hide_the_lost_servers_archive(new_server, new_project):
     lost = new_server(15)
     lost.add_note(1)
@@ -91,6 +110,8 @@ def test_empty_successor_does_not_hide_the_lost_servers_archive(new_server, new_
     assert windows[0]["from"] in project.attempt("backups").stderr
 
     (end,) = re.findall(r"--target-time (\S+Z)", project.attempt("restore", "--yes").stderr)
+    project.run("restore", "--table", "note", "--into-schema", "old", "--target-time", end)
+    assert successor.sql("SELECT id FROM old.note ORDER BY id") == ["1", "2"]
     project.run("restore", "--yes", "--target-time", end)
     assert successor.notes() == [1, 2]
 
@@ -164,6 +185,37 @@ def test_undo_needs_no_options_in_a_project(new_server, new_project, major):
     project.run(*command, "--apply", "--yes")
 
     assert server.notes() == [*range(1, 51), 99]
+
+
+@pytest.mark.parametrize("command", ["undo", "table"])
+def test_added_store_does_not_hide_earlier_mistakes(new_server, new_project, command):
+    server = new_server(settings="wal_keep_size = 1GB")  # No gap arises while `serve` is stopped.
+    server.sql("INSERT INTO note SELECT generate_series(1, 3)")
+    project = new_project(server)
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete")
+    before_mistake = server.add_note(4)
+    server.sql("DELETE FROM note")
+    project.await_archived()
+    serve.stop()
+    server.write_segments(2)
+
+    # The added store's archive begins later, and also ends later.
+    added = project.folder / "added"
+    added.mkdir()
+    project.settings["BACKUP_STORE"] = str(added)
+    serve = project.serve()
+    serve.await_event("BaseBackupComplete")
+    serve.stop()
+    project.settings["BACKUP_STORE"] = f"{added},{project.store_path}"
+
+    if command == "table":
+        project.run("restore", "--table", "note", "--into-schema", "old", "--target-time", before_mistake)
+        assert server.sql("SELECT count(*) FROM old.note") == ["4"]
+    else:
+        (mistake,) = [entry for entry in project.run("undo")["transactions"] if entry["tables"][0]["deleted"]]
+        project.run(*mistake["undo_command"].split(" ")[1:], "--apply", "--yes")
+        assert server.notes() == [1, 2, 3, 4]
 
 
 def test_directory_is_recovered_without_the_compiled_client(new_server, new_project):

@@ -11,8 +11,9 @@ from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.continuous.export import list_databases, scratch_export
+from matriarch.backup.postgresql.continuous.recovery import recovered_server
 from matriarch.backup.postgresql.continuous.window import CaughtUp, last_caught_up, restorable_until
-from matriarch.backup.postgresql.drill.recovered import RecoverySource, replay_plan, restored_files
+from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
@@ -37,7 +38,7 @@ from matriarch.common.reasons import Reason
 from matriarch.common.stalls import time_limit
 from matriarch.decide.restore.pitr import Target
 from matriarch.jobs.result import RestoreResult
-from matriarch.jobs.spec import RecoveryTarget, RestoreTask
+from matriarch.jobs.spec import RecoveryTarget, RestoreTask, WalPoint
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.emptied import read_emptying_at
 from matriarch.repository.manifest import OpenedManifest
@@ -45,7 +46,6 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.sql.server import Server
 
-_PREFETCH_SEGMENTS = 8
 _CHOOSE_ANOTHER = "Choose an earlier time with --target-time, or a logical backup with --backup."
 
 
@@ -54,6 +54,7 @@ class _Recovery:
     source: RecoverySource
     plan: RecoveryPlan
     until: datetime | None  # The restored data has every commit up to this time. None for other kinds of target.
+    written: WalPoint | None  # a position that shows that no commit before a target time is missing
     predecessor_until: datetime | None = None  # the end of another server's archive of these databases
 
     @property
@@ -120,6 +121,32 @@ async def _plan(
     archives = await in_thread(lambda: find_archives(access, databases))
     if not archives and not is_requested:
         return None
+    return await _plan_with(archives, url, access, options, target, is_requested=is_requested)
+
+
+async def locate_target(
+    url: str, access: StoreAccess, options: RestoreOptions, target: Target
+) -> tuple[RecoverySource, WalPoint | None] | None:
+    """Return the archive that a whole restore would use, and a position up to which it is known to be complete.
+
+    Return None if no store has an archive of `serve`.
+    """
+    # --database may name one that is newer than every backup, so it does not select the archives.
+    archives = await in_thread(lambda: find_archives(access, expected_databases(access, None)))
+    recovery = await _plan_with(archives, url, access, options, target, is_requested=True) if archives else None
+    return (recovery.source, recovery.written) if recovery else None
+
+
+async def _plan_with(
+    archives: list[ServerArchive],
+    url: str,
+    access: StoreAccess,
+    options: RestoreOptions,
+    target: Target,
+    *,
+    is_requested: bool,
+) -> _Recovery | None:
+    databases = expected_databases(access, options.database)
     system = (await identify(url)).system_identifier
     time = datetime.fromisoformat(target.value) if target.kind == "time" else None
     if options.backup_id != "latest":
@@ -194,6 +221,7 @@ def _plan_in(
     store = access.open_folder(folder)
     if time is not None and caught_up is None:
         caught_up = last_caught_up(store, keys)
+    written = caught_up.covering(target) if caught_up else None
     try:
         plan = plan_recovery(
             store,
@@ -201,7 +229,7 @@ def _plan_in(
             keys,
             decode(RecoveryTarget, {"kind": target.kind, "value": target.value}),
             allow_unencrypted=options.allow_unencrypted,
-            written=caught_up.covering(target) if caught_up else None,
+            written=written,
             waits=False,
         )
     except Refused as error:
@@ -221,7 +249,7 @@ def _plan_in(
         tracker=access.tracker,
         stop=access.stop,
     )
-    return _Recovery(source, plan, time)
+    return _Recovery(source, plan, time, written)
 
 
 async def _recover_and_load(
@@ -230,8 +258,7 @@ async def _recover_and_load(
     source = recovery.source
     try:
         async with time_limit(options.timeout, access.tracker, access.stop), scratch_export(source) as export:
-            async with restored_files(source, recovery.plan) as recovered:
-                await replay_plan(source, recovery.plan, recovered, ahead=_PREFETCH_SEGMENTS)
+            async with recovered_server(source, recovery.plan) as recovered:
                 await recovered.preload_installed()
                 databases = _select(await list_databases(recovered), server, access, options, recovery)
                 opened = await export.dump(recovered, databases, source)

@@ -28,6 +28,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Server
 
 _RECENT = timedelta(hours=1)
+_MAX_LAG = timedelta(minutes=5)  # An archive that is further behind another store's has stopped.
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,9 +132,23 @@ async def archive_recent_commits(access: StoreAccess, archive: ServerArchive, ur
 
 
 async def find_own_archive(access: StoreAccess, url: str) -> ServerArchive | None:
-    """Return the archive that the server at `url` continues."""
+    """Return the archive that the server at `url` continues. Of several, it is the one that goes back furthest."""
     archives = await in_thread(lambda: find_archives(access, ()))
     if not archives:
         return None
     system = (await identify(url)).system_identifier
-    return next((archive for archive in archives if archive.system == system), None)
+    by_store: dict[str, ServerArchive] = {}
+    for archive in archives:
+        if archive.system == system:  # A store's older folders have a history that the server has left.
+            by_store.setdefault(access.open_promptly(archive.store).address, archive)
+    own = list(by_store.values())
+    if len(own) < 2:
+        return next(iter(own), None)
+    current = [archive for archive in own if own[0].until - archive.until < _MAX_LAG]
+    return await in_thread(lambda: min(current, key=lambda archive: _first_base_time(access, archive)))
+
+
+def _first_base_time(access: StoreAccess, archive: ServerArchive) -> datetime:
+    manifests = ManifestIndex(access.open_promptly(archive.folder)).walk()
+    times = (parse_timestamp(manifest.body.finished) for manifest in manifests if manifest.body.physical)
+    return min(times, default=archive.until)

@@ -13,7 +13,7 @@ from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.tables.restore import restore_tables
 from matriarch.backup.sqlite import tables as sqlite_tables
 from matriarch.cli.backup_options import RestoreOptions
-from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, find_own_archive
+from matriarch.cli.standalone.backups.archive_restore import locate_target
 from matriarch.cli.standalone.backups.sqlite_states import state_at
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import printable, show_result, warn
@@ -87,10 +87,9 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
             stop=stop,
         )
         planned = task
-        if target is not None and backup == "latest" and (archive := await find_own_archive(access, to)):
-            source = replace(source, store=archive.folder, keys=archive.keys)
-            caught_up = await archive_recent_commits(access, archive, to)
-            planned = replace(task, written=caught_up.covering(target) if caught_up else None)
+        if target is not None and backup == "latest" and (found := await locate_target(to, access, options, target)):
+            source, written = found
+            planned = replace(task, written=written)
         try:
             async with time_limit(options.timeout, tracker, stop):
                 saved = database or into
