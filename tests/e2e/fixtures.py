@@ -101,6 +101,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     """Write diagnostics to `ARTIFACTS` after a failure."""
     report = yield
     if report.failed and isinstance(found := item.funcargs.get("kubectl"), Kubectl):  # type: ignore[attr-defined]
-        namespaces = {SHARED, NAMESPACE, item.funcargs.get("namespace")} - {None}  # type: ignore[attr-defined]
+        own = map(item.funcargs.get, ("namespace", "other_namespace"))  # type: ignore[attr-defined]
+        namespaces = {SHARED, NAMESPACE, *own} - {None}
         dump(found, sorted(namespaces), ARTIFACTS / re.sub(r"[^\w.-]+", "-", f"{item.name}-{report.when}"))
     return report

@@ -116,12 +116,23 @@ def event_messages(cluster: Cluster, reason: str) -> list[str]:
     return [e["message"] for e in found if e["reason"] == reason and e["involvedObject"].get("uid") == uid]
 
 
-def lose_instances(cluster: Cluster, *instances: str) -> None:
-    """Delete Pods and their volumes. The processes are stopped first, so that a primary cannot switch over."""
+def _freeze(cluster: Cluster, *instances: str) -> None:
+    """Stop the processes of Pods that are about to be deleted, so that a primary cannot switch over."""
     found = [process for name in instances for process in pod_processes(cluster.pod(name)["metadata"]["uid"])]
     for process in found:
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, signal.SIGSTOP)
+
+
+def crash_instance(cluster: Cluster, instance: str) -> None:
+    """Delete a Pod without a shutdown, and keep its volume."""
+    _freeze(cluster, instance)
+    cluster.kubectl.run("delete", "pod", instance, "-n", cluster.namespace, "--grace-period=0", "--force")
+
+
+def lose_instances(cluster: Cluster, *instances: str) -> None:
+    """Delete Pods without a shutdown, and their volumes."""
+    _freeze(cluster, *instances)
     namespace_option = ("-n", cluster.namespace)
     cluster.kubectl.run("delete", "pvc", *instances, *namespace_option, "--wait=false")
     cluster.kubectl.run("delete", "pod", *instances, *namespace_option, "--grace-period=0", "--force")
