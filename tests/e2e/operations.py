@@ -52,7 +52,7 @@ def idle_deployment(replicas: int) -> Object:
     }
 
 
-def maintenance_window(*, is_open):
+def maintenance_window(*, is_open: bool) -> Object:
     start = datetime.now(UTC) + timedelta(hours=-1 if is_open else 6)
     return {"start": f"{start:%H:%M}", "hours": 3}
 
