@@ -10,8 +10,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.agent.replica_cluster import role_changes
+from matriarch.agent.replica_cluster import cascade, role_changes
 from matriarch.agent.standby import follow
+from matriarch.common.errors import Unavailable
 from matriarch.decide.instance import replica_repair
 from tests.postgres.pgbox import Box, eventually
 from tests.postgres.pgsites import Site, two_sites
@@ -349,3 +350,26 @@ async def test_a_demotion_continues_once_the_operator_has_dropped_a_search_slot(
     assert home.instance.report.site["promotion"] == "wait"
     await home.member.sql("SELECT pg_drop_replication_slot('matriarch_search_1')")
     await eventually(lambda: home.api.state.mode == "follow", "demoted", within=40)
+
+
+async def test_a_site_drops_the_warnings_of_its_former_role(sites: tuple[Site, Site], monkeypatch) -> None:
+    home, away = sites
+
+    def failing_label(*, as_primary: bool):
+        async def label(roles: dict[str, str]) -> None:
+            if ("primary" in roles.values()) == as_primary:
+                raise Unavailable("the API server is slow")
+
+        return label
+
+    def warns(site: Site) -> bool:
+        return "the API server is slow" in site.instance.report.warnings.values()
+
+    monkeypatch.setattr(cascade, "ROUTES_INTERVAL", 0)
+    monkeypatch.setattr(home.instance.routing, "label", failing_label(as_primary=True))
+    monkeypatch.setattr(away.instance.routing, "label", failing_label(as_primary=False))
+    await eventually(lambda: warns(home) and warns(away), "a warning at each site", within=30)
+    home.configure_replica(enabled=True)
+    away.configure_replica(enabled=False, token=await home.wait_demoted())
+    await away.wait_primary()
+    assert (warns(home), warns(away)) == (False, False)
