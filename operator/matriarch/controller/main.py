@@ -114,7 +114,7 @@ async def _run_as_leader(env: Env, leadership: Leadership, stop: asyncio.Event, 
         stopping = asyncio.create_task(stop.wait(), name="stopping")
         watching = asyncio.create_task(watch(feed, env), name="watching")
         # Kopf writes nothing, so the standby need not wait for it to stop.
-        after_release.push_async_callback(asyncio.gather, watching, return_exceptions=True)
+        after_release.push_async_callback(lambda: asyncio.gather(watching, return_exceptions=True))
         working = [
             asyncio.create_task(feed.follow_owned(env.kube, env.settings.watch_namespace or None), name="following"),
             asyncio.create_task(work(env), name="working"),
