@@ -21,7 +21,13 @@ def after_copy(copy: str, *, sqlite: bool, inherits_spec: bool) -> tuple[str, ..
     else:
         clients = (f"Point the clients at {copy}, with the Secret {copy}-app, and restart them.",)
         lacking = "replicas, backup stores and BackupSchedules"
-    return *clients, f"Give {copy} {'its own BackupSchedules' if inherits_spec else lacking}, and take a backup."
+    backups = f"Give {copy} {'its own BackupSchedules' if inherits_spec else lacking}, and take a backup."
+    # The old Migration would stop the application, change the old database, and report the release as complete.
+    releases = (
+        f"The application's Migrations and MaintenanceSchedules need cluster: {copy}. "
+        "That field cannot change, so replace those that name another cluster."
+    )
+    return *clients, backups, releases
 
 
 def for_restored_sqlite(plan: Plan) -> Plan:

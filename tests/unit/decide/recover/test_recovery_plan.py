@@ -233,6 +233,15 @@ def test_a_sqlite_application_is_sent_to_the_volume_of_the_copy(scenario: str, c
     assert f"{VOLUME_LABEL}: orders-recovered" in advice
 
 
+@pytest.mark.parametrize("sqlite", [False, True])
+def test_the_next_release_is_sent_to_the_copy(sqlite: bool) -> None:
+    cluster = orders(LOST, sqlite=sqlite, available=False)
+    advice = plan("corruption", cluster, (replace(DUMP, sqlite=sqlite),)).follow_up
+    (line,) = (line for line in advice if "Migration" in line)
+    assert "cluster: orders-recovered" in line
+    assert "MaintenanceSchedule" in line
+
+
 def test_the_advice_for_a_restore_file_is_corrected_once_the_engine_is_known() -> None:
     planned = plan("site", None, (), restore_spec={"source": {"store": {}}})
     assert "claimName" not in " ".join(planned.follow_up)
