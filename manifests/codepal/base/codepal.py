@@ -20,6 +20,7 @@ URL = os.environ["DATABASE_URL"]
 TIMEOUT = 30  # seconds
 ADD_USER = 'INSERT INTO "User" (id, email, "updatedAt") VALUES ($1, $2, $3)'
 ADD_SESSION = 'INSERT INTO "Session" (id, "sessionToken", "userId", expires) VALUES ($1, $2, $3, $4)'
+DATABASE_ERRORS = (OSError, apsw.Error, asyncpg.PostgresError, asyncpg.InterfaceError)
 
 Rows = list[tuple[object, ...]]
 
@@ -62,14 +63,22 @@ def serve() -> None:
         try:
             print("signed in", sign_in())
             Path("/tmp/has-written").touch()  # noqa: S108 - for the startup probe; only this container has the folder
-        except (OSError, apsw.Error, asyncpg.PostgresError, asyncpg.InterfaceError) as error:
+        except DATABASE_ERRORS as error:
             print(f"failed: {error!r}")
         time.sleep(2)
+
+
+def print_result(sql: str) -> None:
+    try:
+        rows = query(sql)
+    except DATABASE_ERRORS as error:
+        sys.exit(f"failed: {error!r}")
+    for row in rows:
+        print(*row, sep="\t")
 
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:
         serve()
     else:
-        for row in query(sys.argv[1]):
-            print(*row, sep="\t")
+        print_result(sys.argv[1])
