@@ -150,6 +150,7 @@ async def test_in_place_restore_resolves_the_backup_id_and_sets_the_application_
         {"action": "restore", "backupId": "backup-2024-01-15-123456", "application": {"app": "shop"}},
     )
     assert (created.status, created.body["backup"], created.body["inPlace"]) == (202, "nightly-1", True)
+    assert created.body["message"].startswith("Nothing is restored yet.")
     restore = await world.kube.get("Restore", world.namespace, created.body["name"])
     assert restore is not None
     assert restore["spec"]["inPlace"] == {
