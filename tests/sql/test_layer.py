@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 
 import asyncpg
 import pytest
@@ -160,3 +161,23 @@ async def test_roles_and_settings_reach_another_server(connect, target):
         UNION SELECT (setrole::regrole, setdatabase = 0, setconfig)::text, '' FROM pg_db_role_setting ORDER BY 1"""
     assert await new.fetch(query) == await old.fetch(query)
     assert (await roles.read_roles(await connect(), passwords=False))["A b"].verifier is None
+
+
+async def test_reading_keys_does_not_start_the_jit_compiler(connect):
+    """Compiling one of these queries takes far longer than running it."""
+    session = await connect()
+    await session.execute("CREATE TABLE parent (id int PRIMARY KEY)")
+    for number in range(30):
+        await session.execute(f"CREATE TABLE child{number} (id int PRIMARY KEY REFERENCES parent, name text UNIQUE)")
+    oids = await session.fetchval("SELECT array_agg(oid) FROM pg_class WHERE relname ~ '^child[0-9]+$'")
+    costs = []
+
+    class Explaining:
+        async def fetch(self, query, *arguments):
+            (plan,) = json.loads(await session.fetchval(f"EXPLAIN (FORMAT JSON) {query}", *arguments))
+            costs.append(plan["Plan"]["Total Cost"])
+            return await session.fetch(query, *arguments)
+
+    assert all(len(found) == 2 for found in (await keys.read_keys(Explaining(), oids)).values())
+    assert len(await keys.read_foreign_keys(Explaining())) == 30
+    assert max(costs) < float(await session.fetchval("SHOW jit_above_cost"))

@@ -27,6 +27,7 @@ _COMPARISON = """
     FROM pg_operator WHERE oid = part.operator
 """
 # Strategy 3 of a B-tree is equality. Since PostgreSQL 18, a NOT NULL constraint can be NOT VALID.
+# The planner expects 1,000 rows from generate_subscripts(), and would start the JIT compiler for a few tables.
 _KEYS = """
     SELECT indrelid AS table, indexrelid AS oid, (SELECT relname FROM pg_class WHERE oid = indexrelid) AS name,
            indisprimary AS is_primary, indisreplident AS is_replica_identity, indisexclusion AS is_exclusion,
@@ -41,7 +42,7 @@ _KEYS = """
                bool_and(attnotnull IS TRUE AND NOT EXISTS (
                    SELECT FROM pg_constraint
                    WHERE (conrelid, contype, conkey[1]) = (indrelid, 'n', attnum) AND NOT convalidated)) AS not_null
-        FROM generate_subscripts(indclass, 1) n
+        FROM (SELECT place::int - 1 FROM unnest(indclass) WITH ORDINALITY classes (class, place)) subscripts (n)
         LEFT JOIN pg_attribute ON (attrelid, attnum) = (indrelid, indkey[n]), LATERAL (
             SELECT indcollation[n] AS collation, CASE WHEN indisexclusion
                 THEN (SELECT conexclop[n + 1] FROM pg_constraint
