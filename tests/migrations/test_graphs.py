@@ -6,6 +6,7 @@ import pytest
 
 from matriarch.migrations.deploy import DeployFailed
 from matriarch.migrations.guards.postgresql import deploy_state
+from matriarch.migrations.public_errors import public_error
 from tests.migrations.rehearsals import back_up_and_rehearse
 
 PATH = "SET search_path = public, ag_catalog;"
@@ -80,3 +81,11 @@ def test_a_rehearsal_tells_harmless_writes_from_a_loss(graph):
     rehearsal = back_up_and_rehearse(graph.as_superuser())
     assert rehearsal.failure is None
     assert [bool(migration.losses) for migration in rehearsal.migrations] == [False, False, True]
+
+
+def test_a_refused_load_names_the_path_that_works(graph):
+    graph.add("2", "LOAD 'age';")
+    with pytest.raises(DeployFailed) as failed:
+        graph.deploy()
+    assert "LOAD '$libdir/plugins/age'" in failed.value.failure.error
+    assert 'library "age"' in public_error(failed.value.failure)

@@ -22,6 +22,7 @@ _MESSAGES_WITHOUT_VALUES = (
     rf"column {_NAME} cannot be cast automatically",
     rf"query would be affected by row-level security policy for table {_NAME}",
     rf"extension {_NAME} is not available",
+    r'access to library "age" is not allowed',
     r"invalid input (syntax for type|value for enum) \w+|value too long for type [a-z ]+\(\d+\)",
     r"(permission denied for|must be owner of) \w+ \w+|cannot drop [\w .\"]+ because other objects depend on it",
     r"out of range|numeric field overflow|division by zero|due to (lock|statement) timeout",

@@ -422,6 +422,8 @@ def step_error(
             ". To see all rows, a statement must run as the table's owner, inside a transaction, and apart from the "
             "statement that protects the table. A role with BYPASSRLS has none of these limits"
         )
+    if isinstance(error, asyncpg.InsufficientPrivilegeError) and 'library "age"' in message:
+        message += ". Only a superuser may run LOAD 'age'. Remove that line, or write LOAD '$libdir/plugins/age'"
     line = line or _error_line(statements, getattr(error, "position", None))
     return StepError(
         _REASONS.get(state, MigrationReason.FAILED),
