@@ -42,6 +42,16 @@ async def test_a_migration_is_ready_on_a_replica_cluster_and_runs_after_its_prom
     await reconcile_until(world, "UpToDate", migration_result(0))
 
 
+async def test_a_demoted_cluster_does_not_keep_a_failure(world):
+    await start_migration(world, backup={"enabled": False})
+    await reconcile_until(world, "MigrationFailed", migration_result(0, "MigrationFailed"))
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"replica": REPLICA}})
+    found = await reconcile_until(world, "ReplicaCluster")
+    assert [condition["type"] for condition in found["status"]["conditions"]] == ["Ready"]
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"replica": {"enabled": False}}})
+    await reconcile_until(world, "UpToDate", migration_result(0))
+
+
 @pytest.mark.parametrize("failure", [None, "MigrationFailed"])  # The files before a failed one stay applied.
 async def test_a_deploy_is_announced_to_the_poolers(world, failure):
     async def annotations():

@@ -24,7 +24,7 @@ from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import Phase, Result
 from matriarch.decide.migration.advice import RESOLVE, RETRY
 from matriarch.decide.migration.facts import JOB_STEPS, ChildFacts, MigrationFacts, MigrationStep, Run
-from matriarch.decide.migration.plan import awaits_application
+from matriarch.decide.migration.plan import REPLICA_CLUSTER, awaits_application
 from matriarch.decide.migration.revision import current_revision
 from matriarch.decide.objects import condition_of, has_ended, is_owned_by, parse_time, status_of
 from matriarch.decide.operations.holder import ALL, HIBERNATION, MIGRATION, RESTORE, Operation, find_holder, waiting_for
@@ -222,7 +222,7 @@ def _obstacle(
     if holder is not None:
         return waiting_for(holder, "ClusterNotReady")
     if cluster.cluster.is_replica:  # GitOps tools would otherwise wait until a promotion.
-        return Verdict.ready("ReplicaCluster", f"{name} has the schema of its source. This runs once it is promoted.")
+        return Verdict.ready(REPLICA_CLUSTER, f"{name} has the schema of its source. This runs once it is promoted.")
     if not any(c.type == "Available" and c.status == "True" for c in cluster.cluster.status.conditions):
         return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
     return None

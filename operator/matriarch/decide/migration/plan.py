@@ -26,6 +26,7 @@ from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import WaitState, await_backup, await_job, stalled_backup
 
 SUPERSEDED = "Superseded"
+REPLICA_CLUSTER = "ReplicaCluster"
 MISSING_APPLICATION = "MissingApplication"
 INTERRUPTED = "DeployInterrupted"
 """The deploy's Job ended without a result, so only the database can tell what was applied."""
@@ -113,6 +114,8 @@ def _idle(facts: MigrationFacts) -> MigrationPlan:
     if awaits_application(last) and facts.workloads and not restored:  # It was applied after the Migration.
         changed = True
     if last is not None and not changed and not restored:
+        if last.error is not None and facts.obstacle is not None and facts.obstacle.reason == REPLICA_CLUSTER:
+            return MigrationPlan(_after_demotion(last), facts.obstacle)
         return MigrationPlan(last, _final_verdict(facts, last))
     if facts.obstacle is not None:
         return MigrationPlan(last, facts.obstacle)
@@ -126,6 +129,13 @@ def _idle(facts: MigrationFacts) -> MigrationPlan:
         resolve=facts.resolve,
     )
     return _enter(facts, run, MigrationStep.CHECK)
+
+
+def _after_demotion(failed: Run) -> Run:
+    """The new primary may repair the failure, so a promotion starts another run."""
+    if failed.check_only or failed.restored:  # A Restore has removed the migrations, which must not return unasked.
+        return failed
+    return replace(failed, error=Failure(SUPERSEDED, "The cluster has become a replica cluster."))
 
 
 def _restored_since(facts: MigrationFacts, run: Run) -> bool:

@@ -203,6 +203,26 @@ def test_nothing_starts_beside_an_obstacle_or_another_run():
     assert model.log == []
 
 
+def test_a_failure_ends_with_a_demotion_and_the_promotion_runs_again():
+    model = Model.of({MigrationStep.DEPLOY: "failed"})
+    assert model.finish() == "Boom"
+    model.change(obstacle=Verdict.ready("ReplicaCluster", ""))
+    assert [model.step().verdict.reason for _ in range(2)] == ["ReplicaCluster"] * 2
+    model.outcomes.clear()
+    model.change(obstacle=None)
+    assert model.finish() == "UpToDate"
+
+
+def test_a_promotion_does_not_repeat_a_deploy_that_was_restored():
+    model = Model.of({MigrationStep.DEPLOY: "failed"}, **RESTORING)
+    reason = model.finish()
+    model.change(obstacle=Verdict.ready("ReplicaCluster", ""))
+    assert model.step().verdict.reason == "ReplicaCluster"
+    model.change(obstacle=None)
+    assert model.finish() == reason
+    assert model.log.count("Deploy") == 1
+
+
 OUTCOMES = st.sampled_from(["ok", "ok", "failed", "untouched", "lost", "stuck", "unknown"])
 ENDED = st.sampled_from([Phase.COMPLETE, Phase.COMPLETE, Phase.FAILED])
 
