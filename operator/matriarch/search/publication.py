@@ -50,8 +50,8 @@ async def install(connection: Connection, source: Source, revision: str) -> None
         await read_table(connection, source)  # again, now that the table is locked
 
 
-async def remove(connection: Connection, source: Source) -> None:
-    """Drop the publication, the slot and the logins, as far as they exist."""
+async def remove(connection: Connection, source: Source, *, keep_roles: bool = False) -> None:
+    """Drop the publication, the slot and the logins, as far as they exist. `keep_roles` only disables the logins."""
     await drop_publication(connection, source.slot)
     roles = await _roles(connection, source)
     for role in roles:  # so that the worker cannot create the slot again
@@ -59,6 +59,8 @@ async def remove(connection: Connection, source: Source) -> None:
     sessions = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = ANY($1)"
     await connection.execute(sessions, roles)
     await drop_slot(connection, source.slot)
+    if keep_roles:
+        return
     for role in roles:
         await connection.execute(f"DROP OWNED BY {role}")
         # A database that a logical restore replaced may still have grants. The role then stays, without a login.

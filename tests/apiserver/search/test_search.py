@@ -241,3 +241,24 @@ async def test_a_protected_secret_is_refused_and_a_public_certificate_is_not(sea
         await search.patch({"spec": {"target": change}})
         assert await search.reconcile() == "SecretRefused"
         assert (await search.get("Deployment", "items-search"), await search.objects()) == (None, (0, 0, 0))
+
+
+@pytest.mark.parametrize("spec", [{"columns": ["renamed"]}, {"suspend": True}], ids=["stalled", "suspended"])
+async def test_a_stopped_index_keeps_the_roles_that_a_restore_has_created(search, spec):
+    world = search.world
+    await search.create()
+    await search.reconcile()
+    name = (await search.get())["status"]["slot"]
+    await search.patch({"spec": spec})
+    await search.reconcile()
+
+    restore = {"source": {"backup": {"name": "b"}}, "target": {"cluster": "orders"}, "inPlace": {"confirm": "orders"}}
+    await world.create("Restore", "back", restore)
+    await world.kube.patch("Restore", world.namespace, "back", {"status": {"phase": "Running"}}, subresource="status")
+    await search.execute(f"CREATE ROLE {name}; CREATE ROLE {name}_read")  # The backup's grants are loaded later.
+    await search.reconcile()
+    assert await search.objects() == (0, 0, 2)
+
+    await search.delete("Restore", "back")
+    await search.reconcile()
+    assert await search.objects() == (0, 0, 0)

@@ -20,14 +20,15 @@ from matriarch.controller import sql
 from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS, forget
-from matriarch.controller.operations import import_hold
+from matriarch.controller.operations import import_hold, list_for_cluster
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.search import worker
 from matriarch.controller.search.status import Observed, report
 from matriarch.controller.writes import set_finalizer
 from matriarch.decide.ha import lease_codec
-from matriarch.decide.objects import has_finalizer, labels_of
+from matriarch.decide.jobs import Phase
+from matriarch.decide.objects import has_finalizer, labels_of, status_of
 from matriarch.decide.operations.holder import SEARCH
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
@@ -132,7 +133,7 @@ async def _apply(env: Env, index: SearchIndex, stored: Object | None, observed: 
         try:
             await publication.install(connection, source, revision)
         except (Refused, Unavailable):
-            await publication.remove(connection, source)
+            await publication.remove(connection, source, keep_roles=await _is_restoring(env, stored))
             observed.slot = None
             raise
 
@@ -194,12 +195,19 @@ async def _remove(env: Env, cluster: Object, source: Source) -> None:
     try:
         async with sql.connect(env, cluster, source.database) as connection:
             if not await connection.fetchval("SELECT pg_is_in_recovery()"):
-                return await publication.remove(connection, source)
+                return await publication.remove(connection, source, keep_roles=await _is_restoring(env, cluster))
         raise Unavailable("the instance is not a primary", reason="ClusterUnavailable")
     except Unavailable as error:
         if error.reason != "DatabaseMissing" or source.database == "postgres":
             raise
         await _remove(env, cluster, replace(source, database="postgres"))  # the logins outlive a dropped database
+
+
+async def _is_restoring(env: Env, cluster: Object) -> bool:
+    """A logical restore creates the backup's roles first, and fails if one is gone when it loads the grants."""
+    metadata = cluster["metadata"]
+    restores = await list_for_cluster(env, "Restore", metadata["namespace"], metadata["name"])
+    return any(status_of(restore).get("phase") == Phase.RUNNING for restore in restores)
 
 
 async def _delete_index(env: Env, resource: Object, index: SearchIndex) -> None:
