@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_group
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.terminal import Exit
 
 _TOP = """\
@@ -38,7 +38,7 @@ _EXIT_CODES = {
 def page() -> str:
     """Return the whole page. An exit code without a description raises KeyError."""
     exit_codes = "".join(f"| {code.value} | {_EXIT_CODES[code]} |\n" for code in Exit)
-    return _TOP + exit_codes + "".join(_sections(get_group(app), "matriarch"))
+    return _TOP + exit_codes + "".join(_sections(get_group(build_app()), "matriarch"))
 
 
 def _sections(command: TyperCommand | TyperGroup, path: str) -> Iterator[str]:

@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 from dev.clients.kubectl import wait
 from dev.host import PROJECT
 from dev.machine.ports import free_port
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from tests.health.surfaces import Surfaces
 from tests.sqlite.support import execute, query
 from tests.unit.cli.project.support import KEY, json_output, run
@@ -120,5 +120,5 @@ class Project:
 
 
 def run_any(*arguments):
-    result = CliRunner().invoke(app, arguments, catch_exceptions=False)
+    result = CliRunner().invoke(build_app(), arguments, catch_exceptions=False)
     return result.exit_code, result.stdout

@@ -7,14 +7,14 @@ import json
 
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from tests.migrations.project import KEY, Project
 
 
 def matriarch(project: Project, *arguments: object, expect: int = 0):
     runner = CliRunner(env={"BACKUP_ENCRYPTION_KEY": KEY, "DATABASE_URL": None})
     with contextlib.chdir(project.root):
-        result = runner.invoke(app, list(map(str, arguments)), catch_exceptions=False)
+        result = runner.invoke(build_app(), list(map(str, arguments)), catch_exceptions=False)
     assert result.exit_code == expect, result.output
     return result
 

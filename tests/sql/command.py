@@ -6,7 +6,7 @@ import json
 
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from tests.postgres.archive.archivebed import KEY
 
 
@@ -17,7 +17,7 @@ class CommandError(AssertionError):
 def matriarch(*arguments: object):
     """Return the command's JSON result."""
     runner = CliRunner(env={"BACKUP_ENCRYPTION_KEY": KEY.secret.hex()})
-    result = runner.invoke(app, [*map(str, arguments), "-o", "json"], catch_exceptions=False)
+    result = runner.invoke(build_app(), [*map(str, arguments), "-o", "json"], catch_exceptions=False)
     print(result.output)
     if result.exit_code != 0:
         raise CommandError(f"{arguments[0]}: {result.stderr}")

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.backup.sqlite import backup
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.serve.backend import LocalBackend
 from matriarch.cli.serve.settings import BackupPolicy, Settings
 from matriarch.cli.serve.sqlite import SqliteDatabase
@@ -108,7 +108,7 @@ def test_the_commands_and_serve_agree(project, damage):
         "maintain": ["--task", "integrity"],
     }
     for command, options in commands.items():
-        result = CliRunner().invoke(app, [command, *options, "--url", url], catch_exceptions=False)
+        result = CliRunner().invoke(build_app(), [command, *options, "--url", url], catch_exceptions=False)
         assert result.exit_code == (1 if damage else 0), (command, result.output)
     settings = Settings(url, (), BackupPolicy(cron=None))
     backend = LocalBackend(settings, SqliteDatabase(path), SqliteSource(path))

@@ -1,43 +1,25 @@
 """Entry point of `matriarch` and `kubectl matriarch`. The same commands work with or without Kubernetes.
 
-Each command imports its modules when it runs, so that `--help` and shell completion start quickly.
+Imports take most of a short command's time. So only the invoked command is loaded, and each command imports the modules
+that do its work when it runs.
 """
 
 from __future__ import annotations
 
+import atexit
+import gc
+import pkgutil
 import sys
 from typing import Annotated
 
 import typer
 
-from matriarch import __version__
-from matriarch.cli.commands import (
-    cluster,
-    completion,
-    connect,
-    copy,
-    dashboard,
-    demo,
-    import_settings,
-    init,
-    maintain,
-    move,
-    recover,
-    serve,
-)
-from matriarch.cli.commands.backups import backup, restore, undo
-from matriarch.cli.commands.backups.keys import keys_app
-from matriarch.cli.commands.diagnostics import analysis, doctor, logs, report
-from matriarch.cli.commands.migrate import migrate_app
-from matriarch.cli.commands.online_import import import_app
-from matriarch.cli.commands.site import site_app
-from matriarch.cli.commands.topology import topology_app
-from matriarch.cli.commands.writers import writers_app
+from matriarch.cli.commands import completion
+from matriarch.cli.commands.version import version
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
 
-app = App(
-    """Back up, restore and migrate PostgreSQL and SQLite databases, and operate their clusters on Kubernetes.
+_SUMMARY = """Back up, restore and migrate PostgreSQL and SQLite databases, and operate their clusters on Kubernetes.
 
     A command works on the project in this folder, on the cluster NAME in Kubernetes, or on --url and --store.
 
@@ -52,12 +34,60 @@ app = App(
       What takes the space?      matriarch inspect tables NAME
       Is it secure?              matriarch audit NAME
     """
-)
 
-
-def version() -> None:
-    """Show the version of this program."""
-    typer.echo(__version__)
+# The help's headings with their commands. Each is a function or an `App`, in a module of `matriarch.cli.commands`.
+_SECTIONS = {
+    "Get started": {
+        "init": "init:init",
+        "demo": "demo:demo",
+        "dashboard": "dashboard:dashboard",
+        "serve": "serve:serve",
+        "import-settings": "import_settings:import_settings",
+    },
+    "Check and diagnose": {
+        "status": "cluster:status",
+        "list": "cluster:list_",
+        "doctor": "diagnostics.doctor:doctor",
+        "insights": "diagnostics.analysis:insights",
+        "activity": "diagnostics.analysis:activity",
+        "inspect": "diagnostics.analysis:inspect",
+        "audit": "diagnostics.analysis:audit",
+        "forecast": "diagnostics.analysis:forecast",
+        "logs": "diagnostics.logs:logs",
+        "report": "diagnostics.report:report",
+    },
+    "Back up and restore": {
+        "backup": "backups.backup:backup",
+        "backups": "backups.backup:backups",
+        "restore": "backups.restore:restore",
+        "undo": "backups.undo:undo",
+        "verify": "backups.backup:verify",
+        "drill": "backups.restore:drill",
+        "expire": "backups.backup:expire",
+        "delete-backup": "backups.backup:delete_backup",
+        "wal": "backups.restore:wal",
+        "keys": "backups.keys:keys_app",
+    },
+    "Work with schema and data": {
+        "psql": "connect:psql",
+        "connect": "connect:connect",
+        "copy": "copy:copy",
+        "move": "move:move",
+        "maintain": "maintain:maintain",
+        "migrate": "migrate:migrate_app",
+        "import": "online_import:import_app",
+        "topology": "topology:topology_app",
+    },
+    "Switch over and recover": {
+        "switchover": "cluster:switchover",
+        "promote": "cluster:promote",
+        "restart": "cluster:restart",
+        "recover": "recover:recover",
+        "site": "site:site_app",
+        "writers": "writers:writers_app",
+    },
+    "This program": {"completion": "completion:completion", "version": "version:version"},
+}
 
 
 def _exit_with_version(requested: bool) -> None:
@@ -66,7 +96,6 @@ def _exit_with_version(requested: bool) -> None:
         raise typer.Exit
 
 
-@app.callback()
 def _options(
     _version: Annotated[
         bool, typer.Option("--version", is_eager=True, callback=_exit_with_version, help="Show the version and exit.")
@@ -75,71 +104,16 @@ def _options(
     pass
 
 
-app.add_section(
-    "Get started",
-    {
-        "init": init.init,
-        "demo": demo.demo,
-        "dashboard": dashboard.dashboard,
-        "serve": serve.serve,
-        "import-settings": import_settings.import_settings,
-    },
-)
-app.add_section(
-    "Check and diagnose",
-    {
-        "status": cluster.status,
-        "list": cluster.list_,
-        "doctor": doctor.doctor,
-        "insights": analysis.insights,
-        "activity": analysis.activity,
-        "inspect": analysis.inspect,
-        "audit": analysis.audit,
-        "forecast": analysis.forecast,
-        "logs": logs.logs,
-        "report": report.report,
-    },
-)
-app.add_section(
-    "Back up and restore",
-    {
-        "backup": backup.backup,
-        "backups": backup.backups,
-        "restore": restore.restore,
-        "undo": undo.undo,
-        "verify": backup.verify,
-        "drill": restore.drill,
-        "expire": backup.expire,
-        "delete-backup": backup.delete_backup,
-        "wal": restore.wal,
-        "keys": keys_app,
-    },
-)
-app.add_section(
-    "Work with schema and data",
-    {
-        "psql": connect.psql,
-        "connect": connect.connect,
-        "copy": copy.copy,
-        "move": move.move,
-        "maintain": maintain.maintain,
-        "migrate": migrate_app,
-        "import": import_app,
-        "topology": topology_app,
-    },
-)
-app.add_section(
-    "Switch over and recover",
-    {
-        "switchover": cluster.switchover,
-        "promote": cluster.promote,
-        "restart": cluster.restart,
-        "recover": recover.recover,
-        "site": site_app,
-        "writers": writers_app,
-    },
-)
-app.add_section("This program", {"completion": completion.completion, "version": version})
+def build_app(invoked: str | None = None) -> App:
+    """Return the tree of commands. If `invoked` names a command, the others are left out."""
+    is_known = any(invoked in commands for commands in _SECTIONS.values())
+    app = App(_SUMMARY)
+    app.callback()(_options)
+    for heading, commands in _SECTIONS.items():
+        for name, location in commands.items():
+            if name == invoked or not is_known:
+                app.add_to_section(heading, name, pkgutil.resolve_name(f"matriarch.cli.commands.{location}"))
+    return app
 
 
 def main() -> None:
@@ -150,6 +124,8 @@ def main() -> None:
     if "" in arguments:
         usage("An argument is empty. Check for an unset shell variable.")
     completion.prepare_completion()
+    atexit.register(gc.freeze)  # The last collections would only free memory.
+    app = build_app(arguments[0] if arguments else None)
     app(complete_var=completion.COMPLETE_VARIABLE)
 
 

@@ -5,12 +5,9 @@ An option's first long name is its spelling. Further long names are aliases, whi
 
 from __future__ import annotations
 
-import atexit
 import copy
 import functools
-import gc
 import inspect
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
 from itertools import takewhile
@@ -46,27 +43,16 @@ class App(typer.Typer):
             context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120},
         )
 
-    def __call__(self, **settings: Any) -> Any:
-        """Run the process's command line. Most commands are short, so the time to start and to exit matters."""
-        atexit.register(gc.freeze)  # The last collections would only free memory.
-        app = copy.copy(self)
-        # Typer builds a validator for every option of every command that it is given.
-        if invoked := [command for command in self.registered_commands if [command.name] == sys.argv[1:2]]:
-            app.registered_commands = invoked
-            app.registered_groups = []
-        return typer.Typer.__call__(app, **settings)
-
     def command(self, name: str | None = None, **settings: Any) -> Callable[[Any], Any]:
         register = super().command(name, cls=_Command, **settings)
         return lambda function: register(_Callback(function)).function
 
-    def add_section(self, heading: str, commands: Mapping[str, Callable[..., None] | App]) -> None:
-        """Add commands by name. The help lists them under `heading`, in this order."""
-        for name, command in commands.items():
-            if isinstance(command, App):
-                self.add_typer(command, name=name, rich_help_panel=heading)
-            else:
-                self.command(name, rich_help_panel=heading)(command)
+    def add_to_section(self, heading: str, name: str, command: Callable[..., None] | App) -> None:
+        """Add a command. The help lists it under `heading`, after those that were added earlier."""
+        if isinstance(command, App):
+            self.add_typer(command, name=name, rich_help_panel=heading)
+        else:
+            self.command(name, rich_help_panel=heading)(command)
 
 
 def option_sections(sections: Mapping[str, Sequence[str]]) -> Callable[[_Function], _Function]:

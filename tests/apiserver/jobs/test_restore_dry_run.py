@@ -15,7 +15,7 @@ from typer.testing import CliRunner
 
 from dev.servers.apiserver import ApiServer
 from matriarch.cli.kubernetes import cluster as commands
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.decide.backup.outcome import UNRESTORABLE
 from matriarch.kube.client import Kube
 from matriarch.kube.errors import Forbidden
@@ -56,7 +56,7 @@ async def restore(world: World, api_server: ApiServer, monkeypatch: pytest.Monke
 
     async def run(options: str) -> str | None:
         arguments = ["restore", *options.split(), "--yes", "--no-wait"]
-        result = await asyncio.to_thread(CliRunner().invoke, app, arguments)
+        result = await asyncio.to_thread(CliRunner().invoke, build_app(), arguments)
         if result.exit_code == 0:
             return None
         reason = re.search(r"\[(\w+)\]$", result.stderr)

@@ -17,7 +17,7 @@ from typer.testing import CliRunner, Result
 from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.dump import large_tables
 from matriarch.backup.postgresql.wal_archive import key_rotation
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.repository import lineage, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
@@ -115,7 +115,7 @@ def world(tools: Path, short_folder: Path, tmp_path_factory: pytest.TempPathFact
 
 def verify(store: Path | str, *args: str, key: Kek | None = KEY) -> Result:
     environment = {"BACKUP_ENCRYPTION_KEY": key.secret.hex() if key is not None else None}  # type: ignore[attr-defined]
-    return CliRunner().invoke(app, ["verify", "--store", str(store), *args], env=environment)
+    return CliRunner().invoke(build_app(), ["verify", "--store", str(store), *args], env=environment)
 
 
 @contextmanager

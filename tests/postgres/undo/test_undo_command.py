@@ -8,7 +8,7 @@ from datetime import UTC, date, datetime
 import pytest
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from tests.postgres.drill.drillbed import ArchivingServer
 
 pytestmark = pytest.mark.timeout(240)
@@ -27,7 +27,7 @@ INVOICES = """
 
 
 def matriarch(site, *arguments, code=0, user="postgres"):
-    result = CliRunner().invoke(app, [*site.arguments(user), *map(str, arguments)], catch_exceptions=False)
+    result = CliRunner().invoke(build_app(), [*site.arguments(user), *map(str, arguments)], catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result
 
@@ -101,7 +101,7 @@ def test_an_archive_in_s3(place, s3server):
         command += ["--endpoint", s3server.endpoint, "--key-file", str(cluster.archiver.folder / "keys/k"), "--apply"]
         login = {"AWS_ACCESS_KEY_ID": s3server.access_key, "AWS_SECRET_ACCESS_KEY": s3server.secret_key}
         runner = CliRunner(env=login | {"AWS_EC2_METADATA_DISABLED": "true"})
-        result = runner.invoke(app, command, catch_exceptions=False)
+        result = runner.invoke(build_app(), command, catch_exceptions=False)
         assert cluster.postgres.sql("TABLE t") == [(1,)], result.output
     finally:
         cluster.stop()

@@ -8,7 +8,7 @@ from typing import Any
 import typer
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 
 
 def walk_commands(command: Any, path: str = "") -> Iterator[tuple[str, Any]]:
@@ -17,9 +17,9 @@ def walk_commands(command: Any, path: str = "") -> Iterator[tuple[str, Any]]:
         yield from walk_commands(child, f"{path} {name}".strip())
 
 
-COMMANDS = dict(walk_commands(typer.main.get_command(app)))
+COMMANDS = dict(walk_commands(typer.main.get_command(build_app())))
 FLAGS = {path: {flag for option in command.params for flag in option.opts} for path, command in COMMANDS.items()}
 
 
 def run(line: str) -> Any:
-    return CliRunner().invoke(app, line.split(), catch_exceptions=False)
+    return CliRunner().invoke(build_app(), line.split(), catch_exceptions=False)

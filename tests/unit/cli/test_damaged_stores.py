@@ -13,8 +13,9 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.backup.postgresql.wal_archive.maintenance import maintain_store
-from matriarch.cli.kubernetes.cluster import render_backups, render_status
-from matriarch.cli.main import app
+from matriarch.cli.kubernetes.backups import render_backups
+from matriarch.cli.kubernetes.cluster import render_status
+from matriarch.cli.main import build_app
 from matriarch.cli.serve.backend import LocalBackend
 from matriarch.cli.serve.settings import BackupPolicy, Settings
 from matriarch.cli.serve.sqlite import SqliteDatabase
@@ -71,7 +72,7 @@ CASES = [
 
 
 def run(*arguments):
-    result = CliRunner().invoke(app, [*arguments, "-o", "json"], env={"BACKUP_ENCRYPTION_KEY": KEY_BYTES.hex()})
+    result = CliRunner().invoke(build_app(), [*arguments, "-o", "json"], env={"BACKUP_ENCRYPTION_KEY": KEY_BYTES.hex()})
     assert result.exception is None or isinstance(result.exception, SystemExit), result.exception
     print(result.stderr)
     return result.exit_code, json.loads(result.stdout or "null")
@@ -228,6 +229,6 @@ def test_backups_warns_of_a_gap_that_may_still_be_filled(store, tmp_path):
     add_backup(store, 0.1, key=KEY, kind="physical", physical=PHYSICAL)
     for number in (2, 4):
         store.put(f"wal/00000001/00000001{number:016X}.zst.enc", b"wal")
-    result = CliRunner().invoke(app, ["backups", "--store", str(tmp_path / "store")])
+    result = CliRunner().invoke(build_app(), ["backups", "--store", str(tmp_path / "store")])
     assert result.exit_code == 0
     assert f"00000001{3:016X}" in result.stderr

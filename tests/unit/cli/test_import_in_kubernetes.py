@@ -7,7 +7,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.kubernetes import kubeconfig, online_import
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.terminal import Exit
 from matriarch.postgres.providers import LeftOut
 
@@ -22,7 +22,7 @@ def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
     monkeypatch.setattr(online_import, "run", lambda request, *_, **__: calls.append((request, kubeconfig.chosen())))
 
     def exit_code(*options):
-        result = CliRunner().invoke(app, ["import", action, "orders", *options])
+        result = CliRunner().invoke(build_app(), ["import", action, "orders", *options])
         assert "hunter2" not in result.output
         return result.exit_code
 
@@ -38,7 +38,7 @@ def test_options_are_passed_on_or_refused(action, monkeypatch, tmp_path):
     copies = action in ("check", "start")
     assert exit_code("--dry-run", "--url", URL) == (Exit.OK if copies else Exit.USAGE)
     assert [request.action for request, _ in calls[1:]] == (["check"] if copies else [])
-    shown = CliRunner().invoke(app, ["import", action, "--help"]).output
+    shown = CliRunner().invoke(build_app(), ["import", action, "--help"]).output
     assert [flag in shown for flag in ("--offline", "--exclude-table", "--to ")] == [copies, copies, True]
 
 
@@ -59,7 +59,7 @@ def test_the_wait_ends_at_the_timeout(monkeypatch):
     kube.list.return_value = [stuck]
     kube.get.return_value = stuck
     monkeypatch.setattr(online_import, "call", lambda work, *_, **__: asyncio.run(work(kube, "shop")))
-    result = CliRunner().invoke(app, ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
+    result = CliRunner().invoke(build_app(), ["import", "start", "orders", "--timeout", "1"], catch_exceptions=False)
     assert (result.exit_code, "timed out" in result.stderr) == (Exit.UNREACHABLE, True)
     kube.delete.assert_not_called()
 

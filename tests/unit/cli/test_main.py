@@ -16,7 +16,8 @@ from matriarch.api.model import refusals
 from matriarch.api.restore import RecoveryTarget
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes import cluster as commands
-from matriarch.cli.kubernetes.cluster import recovery_target, render_status
+from matriarch.cli.kubernetes.backups import progress_line, recovery_target, render_backups, wait_for
+from matriarch.cli.kubernetes.cluster import render_status
 from matriarch.cli.options import parse_rate
 from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.terminal import Exit
@@ -331,7 +332,7 @@ def test_backup_list_shows_warnings_of_newest_complete_backup() -> None:
         }
 
     found = [backup("c", "Failed"), backup("b", "Complete", "Tables are not in it."), backup("a", "Complete", "Old.")]
-    assert commands.render_backups(found).splitlines()[-2:] == [
+    assert render_backups(found).splitlines()[-2:] == [
         "a     Complete  -         -       -",
         "warning: b: Tables are not in it.",
     ]
@@ -343,10 +344,19 @@ def test_cluster_without_status_is_shown_as_unknown() -> None:
     assert "NOT READY (Unknown)" in render_status(obj, NOW)
 
 
+def test_only_the_invoked_command_is_imported() -> None:
+    code = "import sys; from matriarch.cli.main import build_app; build_app('status'); print(*sys.modules)"
+    output = subprocess.check_output([sys.executable, "-c", code], env={**os.environ, "PYTHONPATH": "operator"})
+    modules = output.decode().split()
+    assert "matriarch.cli.commands.cluster" in modules
+    assert "matriarch.cli.commands.backups" not in modules
+    assert "matriarch.cli.commands.migrate" not in modules
+
+
 def test_help_starts_without_the_engine() -> None:
     """Completion and --help answer at once: nothing heavy is imported for them."""
-    code = "import sys, matriarch.cli.main; print([m for m in ('boto3', 'asyncpg', 'cryptography', 'aiohttp', 'isal')"
-    code += " if m in sys.modules])"
+    code = "import sys; from matriarch.cli.main import build_app; build_app(); "
+    code += "print([m for m in ('boto3', 'asyncpg', 'cryptography', 'aiohttp', 'isal') if m in sys.modules])"
     result = subprocess.run(
         [sys.executable, "-c", code],
         env={**os.environ, "PYTHONPATH": "operator"},
@@ -389,7 +399,7 @@ async def test_wait_survives_api_server_outage(
                 raise answer
             return answer
 
-    assert await commands.wait_for(Kube(), restore, 20) is completed  # type: ignore[arg-type]
+    assert await wait_for(Kube(), restore, 20) is completed  # type: ignore[arg-type]
     assert capsys.readouterr().err.count("Connection refused") == 1, "reported once"
 
 
@@ -402,7 +412,7 @@ async def test_wait_survives_api_server_outage(
 )
 def test_progress_shows_estimated_completion(more: dict[str, str], line: str) -> None:
     progress = {"step": "Dumping", "percent": 5, "message": "1 GiB", **more}
-    assert commands.progress_line({"status": {"progress": progress}}) == line
+    assert progress_line({"status": {"progress": progress}}) == line
 
 
 @pytest.mark.parametrize(
@@ -415,7 +425,7 @@ def test_progress_shows_estimated_completion(more: dict[str, str], line: str) ->
 )
 def test_progress_keeps_the_step_and_the_condition_apart(progress: dict[str, Any], line: str) -> None:
     conditions = [{"type": "Ready", "message": "Waiting."}]
-    assert commands.progress_line({"status": {"progress": progress, "conditions": conditions}}) == line
+    assert progress_line({"status": {"progress": progress, "conditions": conditions}}) == line
 
 
 async def test_wait_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -427,7 +437,7 @@ async def test_wait_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
 
     restore = {"kind": "Restore", "metadata": {"name": "undo", "namespace": "prod"}}
     with pytest.raises(Unavailable, match="continues in Kubernetes"):
-        await commands.wait_for(Kube(), restore, 0.1)  # type: ignore[arg-type]
+        await wait_for(Kube(), restore, 0.1)  # type: ignore[arg-type]
 
 
 def test_a_physical_restore_starts_without_the_logical_engine() -> None:

@@ -11,7 +11,7 @@ import typer.main
 from typer.testing import CliRunner
 
 from matriarch.cli import modes
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.terminal import Exit
 from tests.unit.cli.support import Kubernetes, kubernetes
 
@@ -45,7 +45,7 @@ STANDALONE_OPTIONS = {"url", "store", "reuse"}
 
 
 def parameters(command: str) -> dict[str, Any]:
-    group: Any = typer.main.get_command(app)
+    group: Any = typer.main.get_command(build_app())
     return {p.name: p for p in group.commands[command].params if p.name != "help"}
 
 
@@ -66,7 +66,7 @@ def test_unsupported_option_is_refused_in_kubernetes_mode(command: str, name: st
     option = parameters(command)[name]
     value = [] if option.is_flag else ["1" if name in ("jobs", "level") else "x"]
     for flag in [option.opts[0], *option.secondary_opts]:
-        result = CliRunner().invoke(app, [command, *args, flag, *value])
+        result = CliRunner().invoke(build_app(), [command, *args, flag, *value])
         assert (result.exit_code, result.stdout) == (Exit.USAGE, "")
         assert refused[name] in result.stderr
         assert flag in result.stderr
@@ -83,7 +83,7 @@ def test_unsupported_option_is_refused_in_restore_from_store(
 ) -> None:
     option = parameters("restore")[name]
     value = [] if option.is_flag else ["latest"]
-    result = CliRunner().invoke(app, ["restore", "--store", "/none", target, "x", option.opts[0], *value])
+    result = CliRunner().invoke(build_app(), ["restore", "--store", "/none", target, "x", option.opts[0], *value])
     assert (result.exit_code, refused[name] in result.stderr) == (Exit.USAGE, True)
 
 
@@ -95,7 +95,7 @@ def test_unsupported_option_is_refused_in_restore_from_store(
     ],
 )
 def test_replacing_data_requires_confirmation(args: tuple[str, ...], kubernetes: Kubernetes) -> None:
-    result = CliRunner().invoke(app, args)
+    result = CliRunner().invoke(build_app(), args)
     assert (result.exit_code, "add --yes" in result.stderr, "hunter2" in result.stderr) == (Exit.USAGE, True, False)
     assert kubernetes.made == []
 
@@ -112,5 +112,5 @@ def test_json_output_is_the_whole_resource(
         return None if name == "copy" else await real_get(kind, namespace, name)
 
     monkeypatch.setattr(kubernetes, "get", get)
-    result = CliRunner().invoke(app, [*args, "-o", "json"])
+    result = CliRunner().invoke(build_app(), [*args, "-o", "json"])
     assert (result.exit_code, json.loads(result.stdout)["status"]["conditions"][0]["type"]) == (code, verdict)

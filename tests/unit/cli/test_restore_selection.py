@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.terminal import Exit
 from tests.unit.cli.support import Kubernetes, kubernetes
 
@@ -13,7 +13,7 @@ __all__ = ["kubernetes"]
 
 
 def restore(options: str) -> int:
-    return CliRunner().invoke(app, ["restore", "orders", "--from", "good", "--yes", *options.split()]).exit_code
+    return CliRunner().invoke(build_app(), ["restore", "orders", "--from", "good", "--yes", *options.split()]).exit_code
 
 
 def test_the_selection_reaches_the_resource(kubernetes: Kubernetes) -> None:

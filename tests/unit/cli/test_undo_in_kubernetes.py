@@ -9,7 +9,7 @@ from typer.testing import CliRunner
 
 from matriarch.api.restore import RestoreSpec
 from matriarch.cli.kubernetes import undo as undo_command
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.terminal import Exit
 from matriarch.jobs.live_spec import UndoReport
 from matriarch.kube.errors import Forbidden
@@ -38,13 +38,15 @@ def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: st
 
     kubernetes.get = get
     kubernetes.list = list_objects
-    result = CliRunner().invoke(app, ["undo", "orders", "--transaction", "771", "--skip-table", "log", "-o", "json"])
+    result = CliRunner().invoke(
+        build_app(), ["undo", "orders", "--transaction", "771", "--skip-table", "log", "-o", "json"]
+    )
     undo = kubernetes.made[0]["spec"]["undo"]
     assert (result.exit_code, undo["skipTables"], "confirm" in undo) == (code, ["log"], False)
     assert json.loads(result.stdout or "{}") == ({"summary": "It is over."} if code == Exit.OK else {})
 
     span = "--since 2026-03-01T02:00:00.000001Z --until 2026-03-01T03:00:00Z --table a --column b --delete-inserted"
-    CliRunner().invoke(app, ["undo", "orders", *span.split(), "--all", "--apply"])
+    CliRunner().invoke(build_app(), ["undo", "orders", *span.split(), "--all", "--apply"])
     assert RestoreSpec.model_validate(kubernetes.made[1]["spec"]).undo.model_dump(
         exclude_none=True, exclude={"limit", "report_token_sha256"}, by_alias=True
     ) == {
@@ -76,5 +78,5 @@ def test_an_applied_undo_warns_of_the_cache(kubernetes: Kubernetes, monkeypatch,
     kubernetes.get = get
     kubernetes.list = list_backups
     monkeypatch.setattr(undo_command, "_fetch_report", fetch_report)
-    result = CliRunner().invoke(app, ["undo", "orders", "--transaction", "771"])
+    result = CliRunner().invoke(build_app(), ["undo", "orders", "--transaction", "771"])
     assert (result.exit_code, "orders-cache" in result.stderr) == (Exit.OK, is_stale)

@@ -22,12 +22,12 @@ from typer.main import get_group
 from dev.generate.files import KINDS
 from dev.host import PROJECT
 from matriarch.api.model import refusals
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 
 GENERATED = {"api.md", "cli.md"}
 PAGES = sorted(page for page in (*PROJECT.glob("*.md"), *PROJECT.glob("docs/**/*.md")) if page.name not in GENERATED)
 MODELS = {kind.__name__: kind for kind in KINDS}
-COMMANDS = get_group(app)
+COMMANDS = get_group(build_app())
 
 CODE_BLOCK = re.compile(r"^ *```(\w*)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 HERE_DOCUMENT = re.compile(r"<<'?YAML'?\n(.*?)^ *YAML$", re.MULTILINE | re.DOTALL)

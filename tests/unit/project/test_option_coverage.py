@@ -19,7 +19,7 @@ import typer
 import yaml
 
 from dev.host import PROJECT
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 
 KNOWN_GAPS = Path(__file__).with_name("untested_options.txt")
 WORD = re.compile(r"[\w-]+")
@@ -62,7 +62,7 @@ def all_options() -> Iterator[Option]:
         crd = yaml.load(file.read_text(), YAML_LOADER)["spec"]
         for version in crd["versions"]:
             yield from spec_fields(version["schema"]["openAPIV3Schema"]["properties"]["spec"], crd["names"]["kind"])
-    yield from flags(typer.main.get_command(app))
+    yield from flags(typer.main.get_command(build_app()))
 
 
 def read_module(source: str) -> Module:

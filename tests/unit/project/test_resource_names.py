@@ -9,7 +9,7 @@ import re
 import pytest
 
 from dev.host import PROJECT
-from matriarch.cli.kubernetes.cluster import cancel_hint
+from matriarch.cli.kubernetes.backups import cancel_hint
 
 FILES = ("README.md", "docs/**/*.md", "manifests/**/*.yaml", "helm/*/templates/*", "operator/**/*.py")
 AMBIGUOUS = re.compile(

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.undo_commands import restore_command, undo_command
 from matriarch.cli.undo_options import UndoOptions
 from matriarch.reports.undo import ListedTransaction, TableChanges
@@ -69,4 +69,4 @@ def test_a_printed_command_has_no_password(url):
     ],
 )
 def test_an_option_is_never_ignored(arguments):
-    assert CliRunner().invoke(app, ["undo", "orders", *arguments.split()]).exit_code == 2
+    assert CliRunner().invoke(build_app(), ["undo", "orders", *arguments.split()]).exit_code == 2

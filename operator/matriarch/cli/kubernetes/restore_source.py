@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from matriarch.cli.kubernetes import cluster as kubernetes
+from matriarch.cli.kubernetes.backups import parent_or_self
 from matriarch.cli.terminal import note
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -23,7 +24,7 @@ def latest_for_target(cluster: str, namespace: str | None, target: Target, *, in
     """Return the value to use for `--backup`. Exits with an error if no Backup can reach the target."""
 
     async def work(kube: Kube, here: str) -> str:
-        source = await kubernetes.parent_or_self(kube, here, cluster) if in_place else cluster
+        source = await parent_or_self(kube, here, cluster) if in_place else cluster
         backups = [b for b in await kube.list("Backup", here) if b["spec"].get("cluster") == source]
         if any(is_sqlite_backup(status(b).get("backupName")) for b in backups):
             return "latest"  # The shipped changes are restored, and the Backup only identifies the cluster.

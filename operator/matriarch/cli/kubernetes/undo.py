@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes import cluster as kubernetes
+from matriarch.cli.kubernetes.backups import cancel_hint, create_restore, wait_for
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.undo_options import UndoOptions
 from matriarch.cli.undo_output import show_report
@@ -56,17 +57,17 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
         backup = choose_source(cluster, await kube.list("Backup", here))
         restore["metadata"]["namespace"] = here
         restore["spec"]["source"] = {"backup": {"name": backup}}
-        created = await kubernetes.create_restore(kube, restore)
+        created = await create_restore(kube, restore)
         fetch = asyncio.create_task(_fetch_report(kube, here, created["metadata"]["name"], token))
         try:
-            finished = await kubernetes.wait_for(kube, created, options.timeout)
+            finished = await wait_for(kube, created, options.timeout)
             await asyncio.wait([fetch], timeout=1)
             return cluster, finished, fetch.result() if fetch.done() else None
         finally:
             fetch.cancel()
             await asyncio.gather(fetch, return_exceptions=True)
 
-    cluster, finished, report = kubernetes.call(work, options.namespace, interrupted=kubernetes.cancel_hint(restore))
+    cluster, finished, report = kubernetes.call(work, options.namespace, interrupted=cancel_hint(restore))
     if report is not None:
         show_report(report, options)
         is_applied = report.result is not None and report.result.outcome == "Applied"

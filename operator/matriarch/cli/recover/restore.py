@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import time
 
-from matriarch.cli.kubernetes.cluster import API, condition, is_true, wait_for
+from matriarch.cli.kubernetes.backups import wait_for
+from matriarch.cli.kubernetes.cluster import API, condition, is_true
 from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import Context, StepFailed, done
 from matriarch.cli.terminal import note, printable

@@ -8,7 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.api.cluster.topology import MODES
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.recover import runner
 from matriarch.cli.recover.diagnose import BEFORE_ISOLATION, REJECT_CLIENTS, TOPOLOGIES, client_access
 from matriarch.decide.recover.steps import Action
@@ -22,7 +22,11 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, object]]:
 
 
 def exit_code(*arguments: str) -> int:
-    return CliRunner().invoke(app, ["recover", "orders", "--scenario", *arguments], catch_exceptions=False).exit_code
+    return (
+        CliRunner()
+        .invoke(build_app(), ["recover", "orders", "--scenario", *arguments], catch_exceptions=False)
+        .exit_code
+    )
 
 
 @pytest.mark.parametrize(

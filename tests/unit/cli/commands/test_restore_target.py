@@ -9,7 +9,7 @@ import pytest
 from typer.testing import CliRunner, Result
 
 from matriarch.api.restore import RestoreSpec
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.cli.terminal import Exit
 from matriarch.kube.client import Kube
 
@@ -75,7 +75,7 @@ def restore(monkeypatch: pytest.MonkeyPatch) -> Restore:
         kube = FakeKube(backups)
         monkeypatch.setattr(Kube, "connect", lambda **_: kube)
         arguments = ["restore", "shop", "--from", "latest", "--as", "copy", "--no-wait", *options]
-        return CliRunner().invoke(app, arguments), kube.created
+        return CliRunner().invoke(build_app(), arguments), kube.created
 
     return run
 
@@ -156,6 +156,6 @@ def test_a_url_in_the_wrong_place_is_not_printed(
     arguments: tuple[str, ...], url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Kube, "connect", lambda **_: FakeKube([]))
-    result = CliRunner().invoke(app, [url if word == "URL" else word for word in arguments])
+    result = CliRunner().invoke(build_app(), [url if word == "URL" else word for word in arguments])
     assert result.exit_code == Exit.USAGE
     assert "s3cret" not in result.output

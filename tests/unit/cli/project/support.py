@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from tests.sqlite.support import NOTES, execute
 
 KEY = "5f" * 16 + "0123456789abcdef" * 2
@@ -32,7 +32,7 @@ def database(tmp_path, monkeypatch):
 
 
 def run(*arguments, code=0, **environment):
-    result = CliRunner().invoke(app, arguments, env=environment, catch_exceptions=False)
+    result = CliRunner().invoke(build_app(), arguments, env=environment, catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result
 

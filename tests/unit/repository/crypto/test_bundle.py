@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
-from matriarch.cli.main import app
+from matriarch.cli.main import build_app
 from matriarch.common.errors import Refused
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto import bundle
@@ -54,7 +54,7 @@ def make_bundle(tmp_path: Path, key: str, *more: str) -> Path:
         str(tmp_path / "key"),
         *more,
     ]
-    result = CliRunner().invoke(app, arguments)
+    result = CliRunner().invoke(build_app(), arguments)
     assert result.exit_code == 0, result.output
     assert out.stat().st_mode & 0o777 == 0o600
     return out
@@ -130,12 +130,12 @@ def test_a_public_key_makes_a_bundle_without_a_key(tmp_path: Path, store: LocalD
 
 def test_key_pair_is_never_overwritten(tmp_path: Path) -> None:
     arguments = ["keys", "make", "--private", str(tmp_path / "a"), "--public", str(tmp_path / "b")]
-    assert CliRunner().invoke(app, arguments).exit_code == 0
+    assert CliRunner().invoke(build_app(), arguments).exit_code == 0
     private = Kek.read(tmp_path / "a")
     public = Kek.read(tmp_path / "b")
     assert isinstance(private, PrivateKey)
     assert private.public == public
     assert (tmp_path / "a").stat().st_mode & 0o777 == 0o600
     before = (tmp_path / "a").read_bytes()
-    assert CliRunner().invoke(app, arguments).exit_code != 0
+    assert CliRunner().invoke(build_app(), arguments).exit_code != 0
     assert (tmp_path / "a").read_bytes() == before

@@ -71,9 +71,9 @@ def _back_up(context: typer.Context, options: BackupOptions, report: BackupRepor
         _check_method(context, options, url)
     if url is None or not (options.store or Project.find().has_store):
         name = name or usage(f"Specify what to back up: the NAME of a cluster, or --url and --store. {OR_INIT}")
-        from matriarch.cli.kubernetes import cluster
+        from matriarch.cli.kubernetes.backups import make_backup
 
-        cluster.make_backup(name, options, is_method_given=modes.given(context, "method"))
+        make_backup(name, options, is_method_given=modes.given(context, "method"))
         return
     from matriarch.cli.standalone.backups.create import back_up
 
@@ -160,9 +160,9 @@ def backups(context: typer.Context, options: CatalogOptions, name: Name = None, 
         listing.backups(options)
         return
     modes.refuse(context, modes.BACKUPS)
-    from matriarch.cli.kubernetes import cluster
+    from matriarch.cli.kubernetes.backups import list_backups
 
-    cluster.list_backups(name, namespace, as_json=options.as_json)
+    list_backups(name, namespace, as_json=options.as_json)
 
 
 def verify(options: VerifyOptions) -> None:

@@ -192,11 +192,11 @@ def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> N
     if in_place:
         subject = f"database {options.only_database}" if options.database else "all databases"
         confirm(f"Replace {subject} of {name}?", yes=options.yes or options.dry_run)
-    from matriarch.cli.kubernetes import cluster, restore_source
+    from matriarch.cli.kubernetes import backups, restore_source
 
     if source == "latest" and target is not None:
         source = restore_source.latest_for_target(name, options.namespace, target, in_place=in_place)
-    cluster.make_restore(name, source, target, labels, options)
+    backups.make_restore(name, source, target, labels, options)
 
 
 def drill(context: typer.Context, options: DrillOptions) -> None:
