@@ -26,6 +26,7 @@ _BACK_UP = "Remove the cause, then run `matriarch backup{name}`."
 _SEE_GAPS = "`matriarch verify --store STORE --recovery` shows what can be restored."
 _ROTATE = "Put the earlier key back, or use it in `matriarch keys rotate`."
 _AS_DESCRIBED = "Correct what the message names."
+_REACH_SOURCE = "Correct what the message names, or check the source's address, its pg_hba.conf and the network."
 
 # Problems of one severity are listed in this order.
 RULES: Mapping[str, Rule] = {
@@ -41,8 +42,8 @@ RULES: Mapping[str, Rule] = {
     "PossibleLoss": Rule("data", "warning", "Check which writes are missing, then acknowledge the loss.", "True"),
     "PredecessorFound": Rule("data", "warning", "`matriarch backups --store STORE` lists its backups.", "True"),
     "WritesNotRestored": Rule("data", "warning", _SEE_GAPS, "True"),
-    "FollowsSource": Rule("replication", "critical", "Check the source's address, its pg_hba.conf and the network."),
-    "ReplicasHealthy": Rule("replication", "critical", "Read the replica's log."),
+    "FollowsSource": Rule("replication", "critical", _REACH_SOURCE),
+    "ReplicasHealthy": Rule("replication", "critical", "Read the replica's log, and check the path to its upstream."),
     "SyncDegraded": Rule("replication", "warning", "Bring the missing replicas back.", "True"),
     "InstanceReady": Rule("replication", "critical", "Read the instance's log."),
     "ReplicaCurrent": Rule("replication", "warning", "Check the replica's disk, CPU, network and long queries."),
@@ -80,6 +81,8 @@ _OTHER = Rule("database", "info", _AS_DESCRIBED)
 _NO_FAULT_TYPES = frozenset({"Reconciling", "Waiting", "Hibernated"})
 _CHOSEN_REASONS = frozenset({"ReplicaCluster", "Hibernated", "Hibernating", "NotEnabled"})
 """These conditions are False because the user has asked for it."""
+_REPEATED = frozenset({("Ready", "SourceAway")})
+"""`FollowsSource` reports the same fault."""
 
 _SEVERITY_BY_REASON: Mapping[tuple[str, str], Severity] = {
     ("Ready", "AgentsUnreachable"): "critical",
@@ -143,7 +146,6 @@ _BACKUP_STEPS: Mapping[str, str] = {
 }
 _OTHER_STEPS: Mapping[str, str] = {
     "AgentsUnreachable": "Allow port 7443 from the operator in your NetworkPolicies.",
-    "NoStream": "Check the network path from the replica to its upstream, and the replica's log.",
     "NotConnected": "Start the instance. If it was removed for good, drop its replication slot.",
     "Unreachable": "Check the URL and the server.",
     "DatabaseCorrupt": "Keep a copy of the damaged file, and restore the newest good backup.",
@@ -156,7 +158,7 @@ _OTHER_STEPS: Mapping[str, str] = {
 
 def rule_for(kind: str, status: str, reason: str) -> Rule | None:
     """Return the rule for a condition with this type, status and reason, or None if it reports no fault."""
-    if kind in _NO_FAULT_TYPES or reason in _CHOSEN_REASONS:
+    if kind in _NO_FAULT_TYPES or reason in _CHOSEN_REASONS or (kind, reason) in _REPEATED:
         return None
     rule = RULES.get(kind, _OTHER)
     if status != rule.fault_status and reason != "NoBackupYet":  # That one is Unknown, but nothing can be restored.

@@ -15,6 +15,8 @@ from matriarch.decide.cluster.facts import (
     Site,
 )
 from matriarch.decide.cluster.plan import decide
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.assessment import find_problems
 from matriarch.decide.replica_cluster import status as replica_cluster_status
 from matriarch.decide.replica_cluster.following import initial, promoted
 from matriarch.decide.verdict import Readiness
@@ -134,3 +136,11 @@ def test_promotion_updates_agent_configuration_without_replacing_pods() -> None:
     text = config(after, "orders-1")["data"]["cluster.json"]
     assert DEMOTION_TOKEN in text
     assert '"user": "matriarch_replica"' in text
+
+
+def test_a_lost_source_is_listed_as_one_problem() -> None:
+    cut_off = facts(site=Site(problem="no route"))
+    verdict = decide(cut_off, NOW).verdict
+    ready = Condition("Ready", "False", verdict.reason, verdict.message)
+    problems = find_problems([ready, *replica_cluster_status.conditions(cut_off)])
+    assert [(problem.type, problem.reason) for problem in problems] == [("FollowsSource", "NoStream")]
