@@ -3447,8 +3447,8 @@ spec:
                       pattern: ^(critical|important|non-critical|[1-9][0-9]{0,5}[smhd]([0-9]{1,2}[smh]){0,3})$
                       type: string
                 deletionPolicy:
-                  description: What happens to volumes, credentials and keys when this resource is deleted. Defaults to `Retain`.
-                    Stored backups are always kept.
+                  description: What happens to volumes, credentials and the CA when this resource is deleted. Defaults to
+                    `Retain`. Stored backups and their key are always kept.
                   enum:
                     - Retain
                     - Delete

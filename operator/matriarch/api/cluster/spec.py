@@ -126,8 +126,8 @@ class DatabaseClusterSpec(Model):
     objectives: Objectives | None = None
     """Optional RPO and RTO targets, which are compared with measured values."""
     deletion_policy: Literal["Retain", "Delete"] | None = None
-    """What happens to volumes, credentials and keys when this resource is deleted. Defaults to `Retain`. Stored backups
-    are always kept.
+    """What happens to volumes, credentials and the CA when this resource is deleted. Defaults to `Retain`. Stored
+    backups and their key are always kept.
     """
     image: Annotated[str, Field(min_length=1, max_length=512)] | None = None
     """Custom PostgreSQL image, built from the default one. It must have the libraries and locales named in
