@@ -37,6 +37,7 @@ from matriarch.controller.topology import backups as topology_backups
 from matriarch.controller.writes import apply_status, record_backup_start
 from matriarch.decide.backup.backup_source import BackupSource
 from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, plan_backup, refused
+from matriarch.decide.backup.schedule import FIRST_BACKUP_POLL
 from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.objects import annotations_of, labels_of, parse_time, rfc3339, status_of
 from matriarch.decide.operations.states import OperationState
@@ -65,6 +66,11 @@ async def reconcile_cluster_backups(key: Key, env: Env) -> float | None:
     context = await gather(key.namespace, key.name, env)
     if await base_backup.ensure(env, context):
         context = await gather(key.namespace, key.name, env)
+    if context.cluster is not None and context.cluster.is_replica and not context.own:
+        # A schedule that has served a replaced cluster would otherwise sleep until its next run.
+        for schedule in context.schedules:
+            name = schedule["metadata"]["name"]
+            env.queue.add_after(Key("BackupSchedule", key.namespace, name), FIRST_BACKUP_POLL.total_seconds())
     if context.has_members:
         wait = await topology_backups.reconcile_backups(context, env)
         await health.report(env, context)

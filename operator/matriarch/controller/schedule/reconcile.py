@@ -214,6 +214,7 @@ def _facts(
         keep_failed=_or(spec.history.failed if spec.history else None, defaults.HISTORY_FAILED),
         retention_run=retention.run,
         wants_first=_wants_first_backup(schedule, context),
+        cloned=_cloned_at(context),
         has_data=_has_data(context),
         other_backups={
             b["status"]["id"]: b["metadata"]["name"]
@@ -227,6 +228,11 @@ def _wants_first_backup(schedule: BackupSchedule, context: BackupContext) -> boo
     """Restored data gets its first backup from `base_backup`."""
     is_topology = context.has_members or SCHEDULE_OF in schedule.metadata.labels
     return schedule.spec.immediate is not False and not (is_topology or context.own or base_backup.is_missing(context))
+
+
+def _cloned_at(context: BackupContext) -> datetime | None:
+    cluster = context.cluster
+    return parse_time(cluster.metadata.creation_timestamp) if cluster is not None and cluster.is_replica else None
 
 
 def _has_data(context: BackupContext) -> bool:

@@ -79,6 +79,8 @@ class ScheduleFacts(CronFacts):
     """Whether the schedule is suspended because its cluster hibernates."""
     wants_first: bool = False
     """Whether the cluster has no backup, and the first one should not wait for the scheduled time."""
+    cloned: datetime | None = None
+    """When the cluster was created, if it is a replica cluster."""
     has_data: bool = False
     """Whether the cluster is running, and no restore is about to fill it."""
     other_backups: Mapping[str, str] = field(default_factory=dict)
@@ -118,9 +120,10 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     seen = [run.scheduled for run in runs]
     cron = plan_cron(facts, after=(min(facts.created, facts.now), *seen), catch_up=facts.catch_up)
     create = cron.due if facts.missing is None and (facts.overlap or not active) else None
-    is_first = facts.wants_first and cron.next_run is not None and facts.last_run is None and not active
+    first_run = _first_run(facts)
+    is_first = first_run is not None and cron.next_run is not None and not active
     if create is None and is_first and facts.has_data:
-        create = min(facts.created, facts.now)
+        create = first_run
     if facts.last_run is not None:
         seen.append(facts.last_run)
     if create is not None:
@@ -142,6 +145,21 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
         active=active,
         requeue=requeue,
     )
+
+
+def _first_run(facts: ScheduleFacts) -> datetime | None:
+    """Return the scheduled time for a backup that should start at once, or None.
+
+    A replica cluster that has replaced another one needs a first backup again. Any other new cluster of the same name
+    may be empty by accident, and its backup must not become the schedule's newest before a user can react.
+    """
+    if not facts.wants_first:
+        return None
+    if facts.last_run is None:
+        return min(facts.created, facts.now)
+    if facts.cloned is not None and facts.last_run < facts.cloned <= facts.now:
+        return facts.cloned
+    return None
 
 
 def _prune(facts: ScheduleFacts, runs: list[Run]) -> tuple[str, ...]:

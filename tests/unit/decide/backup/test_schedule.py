@@ -267,3 +267,12 @@ def test_newest_complete_record_and_active_runs_are_never_pruned(
     assert not complete or max(complete, key=lambda r: r.scheduled) not in pruned
     assert sum(r.phase is RunPhase.COMPLETE for r in runs if r not in pruned) <= keep_complete
     assert sum(r.phase is RunPhase.FAILED for r in runs if r not in pruned) <= max(keep_failed, 1)
+
+
+def test_a_replaced_replica_cluster_gets_one_first_backup() -> None:
+    cloned = DUE + 5 * HOUR
+    replaced = facts(cloned + MINUTE, last_run=DUE, runs=(run(DUE),), wants_first=True, has_data=True, cloned=cloned)
+    plan = plan_schedule(replaced)
+    assert plan.create == cloned
+    assert plan_schedule(replace(replaced, last_run=plan.last_run)).create is None
+    assert plan_schedule(replace(replaced, cloned=None)).create is None
