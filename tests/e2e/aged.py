@@ -23,6 +23,7 @@ from tests.e2e.inside import PodShell
 
 TIMEOUT = 600.0  # seconds for each step, on a busy machine
 
+_SWITCH_SEGMENTS = "SELECT pg_logical_emit_message(false, 'age', ''), pg_switch_wal() FROM generate_series(1, 2)"
 # A recycled file still has its old address. Bytes 8 to 15 hold it, so byte 11 is the end of the old name.
 _RECYCLED_FILES = """
 SELECT count(*)
@@ -86,10 +87,10 @@ def recycle_wal(cluster: Cluster) -> None:
     waiting = set(cluster.instances())
 
     def all_have_recycled() -> bool | None:
-        primary.sql("SELECT pg_logical_emit_message(false, 'age', ''), pg_switch_wal() FROM generate_series(1, 2)")
-        primary.sql("CHECKPOINT")
+        primary.sql(_SWITCH_SEGMENTS, database="postgres")
+        primary.sql("CHECKPOINT", database="postgres")
         for name in sorted(waiting):
-            if int(PodShell(cluster, name).sql(f"CHECKPOINT; {_RECYCLED_FILES}")):
+            if int(PodShell(cluster, name).sql(f"CHECKPOINT; {_RECYCLED_FILES}", database="postgres")):
                 waiting.remove(name)
         return not waiting or None
 
