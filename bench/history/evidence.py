@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import glob
 import os
 import shutil
 import threading
@@ -53,9 +54,10 @@ class PodLogs:
 
     def _scan(self) -> None:
         with self._scan_lock:
-            for path in self._state.glob(f"*/podlogs/{self._namespace}_*/*/*.log"):
+            # Unlike Path.glob, this tolerates a Pod's folder being deleted during the scan.
+            for name in glob.glob(f"*/podlogs/{self._namespace}_*/*/*.log", root_dir=self._state):  # noqa: PTH207
                 with contextlib.suppress(OSError):
-                    self._preserve(path)
+                    self._preserve(self._state / name)
 
     def _preserve(self, path: Path) -> None:
         inode = path.stat().st_ino
