@@ -7,6 +7,7 @@ when it admits clients.
 from __future__ import annotations
 
 import asyncio
+import functools
 import ssl
 from pathlib import Path
 from typing import NamedTuple
@@ -88,6 +89,13 @@ async def connect_to_primary(host: str, tls: Path, seconds: float, *, port: int 
 
 
 def _context(tls: Path) -> ssl.SSLContext:
+    """Load the certificates only when they have changed, because a failover causes many probes and needs the CPU."""
+    versions = tuple((tls / name).stat().st_mtime_ns for name in ("server-ca.crt", "tls.crt", "tls.key"))
+    return _load_context(tls, versions)
+
+
+@functools.lru_cache(maxsize=1)
+def _load_context(tls: Path, _versions: tuple[int, ...]) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(tls / "server-ca.crt")
     context.load_cert_chain(tls / "tls.crt", tls / "tls.key")

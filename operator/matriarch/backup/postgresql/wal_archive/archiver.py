@@ -120,6 +120,7 @@ class Archiver:
         self.leads = leads
         self.flushed: WalPosition | None = None  # None while PostgreSQL is not running.
         self._followed_until = time.time()
+        self._has_followed = leads is False
         self._complete_until: float | None = None
         self._repository: WalRepository | None = None
         self._next_claim = 0.0
@@ -268,6 +269,7 @@ class Archiver:
         if not self.leads:
             self._followed_until = time.time()
             self._complete_until = None
+        self._has_followed = self._has_followed or not leads
         self.leads = leads
         self.flushed = flushed
 
@@ -349,7 +351,10 @@ class Archiver:
     def _snapshot(self) -> ArchiverState:
         state = self._state
         ready = (*state.ready, *(n for n in state.extra if n not in state.ready))
-        return ArchiverState(ready, state.stored, state.running, state.histories, state.pauses, state.store)
+        unsettled: set[str] = set()
+        if self._has_followed:
+            unsettled = plan.unsettled_files(state.ready, followed_until=self._followed_until, now=time.time())
+        return ArchiverState(ready, state.stored, state.running, state.histories, state.pauses, state.store, unsettled)
 
     async def _rescan(self) -> None:
         """List the ready files again, unless the last listing is recent and still has enough work."""

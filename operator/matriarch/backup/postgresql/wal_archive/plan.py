@@ -1,11 +1,12 @@
 """Decide which files the archiver uploads next. Pure.
 
 PostgreSQL archives one file at a time and waits for each. The archiver works ahead, so that a file is already stored
-when PostgreSQL asks for it. There are four rules:
+when PostgreSQL asks for it. There are five rules:
 
 - History files come first, and the segments of a later timeline wait for that timeline's history.
 - A refused file does not block the others. They are stored, and PostgreSQL, which asks in order, sees the refusal.
 - After a store failure, the archiver backs off for a growing interval, and then tries with a single file.
+- A replica, and an instance that has just been promoted, leave a new file alone for `SETTLE` seconds.
 - At most `parallel` files are in memory at any time.
 """
 
@@ -23,6 +24,10 @@ FIRST_PAUSE = 0.5
 MAX_PAUSE = 30.0  # Maximum seconds between attempts, half of PostgreSQL's own retry interval.
 WAIT_FOR_PRIMARY = 1.0
 MAX_WAIT_FOR_PRIMARY = 10.0
+SETTLE = 2.0
+"""A change of primary completes a segment on every instance. Reading it at once would take the CPU from PostgreSQL,
+which has a lower priority, while clients wait. Otherwise the primary has rarely uploaded the file by then.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +46,7 @@ class ArchiverState:
     """The inputs of the decision.
 
     `ready` holds the files that PostgreSQL has marked for archiving, `stored` those of them that are in the store, and
-    `histories` the timelines whose history is stored.
+    `histories` the timelines whose history is stored. `unsettled` holds the files that must not be read yet.
     """
 
     ready: tuple[WalName, ...]
@@ -50,6 +55,15 @@ class ArchiverState:
     histories: Collection[int] = ()
     pauses: Mapping[str, Backoff] = field(default_factory=dict)
     store: Backoff = field(default_factory=Backoff)
+    unsettled: Collection[str] = ()
+
+
+def unsettled_files(ready: Mapping[WalName, float], *, followed_until: float, now: float) -> set[str]:
+    """Return the files that became ready just now, on an instance that is a replica or was one a moment earlier.
+
+    `ready` has the time at which each became ready. All times are Unix times, and the clock may have been set back.
+    """
+    return {name.text for name, since in ready.items() if abs(now - since) < SETTLE and since < followed_until + SETTLE}
 
 
 def next_files(state: ArchiverState, *, parallel: int, now: float) -> tuple[WalName, ...]:
@@ -60,7 +74,7 @@ def next_files(state: ArchiverState, *, parallel: int, now: float) -> tuple[WalN
     if free <= 0:
         return ()
     open_files = [n for n in sorted(state.ready, key=lambda n: n.order) if n.text not in state.stored]
-    due = [n for n in open_files if n.text not in state.running and not _is_backing_off(state, n, now)]
+    due = [n for n in open_files if n.text not in state.running and not _must_wait(state, n, now)]
     histories = [n for n in due if n.kind == "history"]
     if histories:
         return tuple(histories[:free])
@@ -99,6 +113,6 @@ def _waits_for_history(state: ArchiverState, history: int | None, name: WalName)
     return history is not None and history <= name.timeline
 
 
-def _is_backing_off(state: ArchiverState, name: WalName, now: float) -> bool:
+def _must_wait(state: ArchiverState, name: WalName, now: float) -> bool:
     pause = state.pauses.get(name.text)
-    return pause is not None and now < pause.until
+    return name.text in state.unsettled or (pause is not None and now < pause.until)

@@ -8,7 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.backup.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
+from matriarch.backup.postgresql.wal_archive.plan import (
+    ArchiverState,
+    Backoff,
+    next_files,
+    unsettled_files,
+    wanted_histories,
+)
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from tests.unit.support.archive_world import parse_wal_name
 
@@ -121,3 +127,18 @@ def test_backoff_grows_up_to_a_limit(failures: int) -> None:
     pause = Backoff(failures).longer(100.0)
     assert pause.failures == failures + 1
     assert 100.5 <= pause.until <= 130.0
+
+
+@pytest.mark.parametrize(
+    ("ready_at", "followed_until", "started"),
+    [
+        pytest.param(99.5, 100.0, [], id="a replica's new file"),
+        pytest.param(99.5, 99.0, [], id="a file from the promotion"),
+        pytest.param(97.0, 100.0, [A1], id="a replica's older file"),
+        pytest.param(99.5, 90.0, [A1], id="a primary's new file"),
+        pytest.param(500.0, 600.0, [A1], id="the clock was set back"),
+    ],
+)
+def test_files_are_left_alone_while_the_primary_may_be_changing(ready_at, followed_until, started) -> None:
+    unsettled = unsettled_files({parse_wal_name(A1): ready_at}, followed_until=followed_until, now=100.0)
+    assert [n.text for n in next_files(make_state(A1, unsettled=unsettled), parallel=4, now=10.0)] == started
