@@ -8,6 +8,7 @@ Independent steps run in parallel, and results that are in the cache are reused.
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -48,7 +49,14 @@ def prepare(
         images.runtime(images.RECIPES["postgres"])
         run_parallel(*after_runtime)
 
-    run_parallel(partial(programs.ensure_all, names), build_images)
+    run_parallel(partial(at_low_priority, partial(programs.ensure_all, names)), build_images)
+
+
+def at_low_priority(step: Callable[[], object]) -> None:
+    """Run a step of `run_parallel` on the CPU time that the image build leaves, whose first stages use one core."""
+    if sys.platform == "linux":  # There, a priority belongs to one thread and to what that thread starts.
+        os.nice(19)
+    step()
 
 
 def _make_seed(builds: Iterable[Callable[[], images.Image]]) -> None:

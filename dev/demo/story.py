@@ -65,7 +65,8 @@ class Demo:
         """Download or build the programs and images that are not in the cache."""
         selection = cluster.selected()
         if selection == "kubebox":
-            run_parallel(s3_servers.for_kubebox, partial(setup.prepare, extra_image=s3_servers.kubebox_image))
+            fetch_s3_server = partial(setup.at_low_priority, s3_servers.for_kubebox)
+            run_parallel(fetch_s3_server, partial(setup.prepare, extra_image=s3_servers.kubebox_image))
         elif selection == "kind":
             for recipe in images.RECIPES.values():
                 images.build(recipe)
