@@ -14,7 +14,7 @@ fail() {
 version=$(python -c 'import matriarch; print(matriarch.__version__)')
 [ "$version" = "$expected" ] || fail "the image has Matriarch $version instead of $expected"
 if [ $# = 0 ]; then
-    python -c 'import matriarch.controller.main, matriarch.web.__main__'
+    python -c 'import matriarch.controller.main, matriarch.controller.leader, matriarch.web.__main__'
 else
     python -c 'import matriarch.agent.supervisor.main, matriarch.agent.main, matriarch.agent.pooler.main
 import matriarch.archive.main, matriarch.backup.job, matriarch.drill.job, matriarch.recovery.job, matriarch.monitor.main'

@@ -20,9 +20,9 @@ from dev.servers.apiserver import ApiServer
 from matriarch.controller.agent_client import AgentClient
 from matriarch.controller.cluster.gather import LISTED
 from matriarch.controller.cluster.reconcile import reconcile_cluster
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.queue import Key, WorkQueue
-from matriarch.controller.settings import Settings
+from matriarch.controller.settings import MANAGER, Settings
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.config import connection
 from matriarch.kube.events import Recorder

@@ -10,9 +10,10 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common import pki
 from matriarch.common.errors import Refused
 from matriarch.controller.cluster.objects.drift import comparable, is_subset, with_running_probes
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
+from matriarch.controller.settings import MANAGER
 from matriarch.controller.writes import report_part
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.conditions import Condition

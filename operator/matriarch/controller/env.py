@@ -15,8 +15,6 @@ from matriarch.controller.settings import Settings
 from matriarch.kube.client import Kube
 from matriarch.kube.events import Recorder
 
-MANAGER = "matriarch-controller"
-
 
 @dataclass(frozen=True, slots=True)
 class Env:

@@ -15,8 +15,7 @@ from dataclasses import dataclass, field
 from aiohttp import web
 
 from matriarch.controller.metrics.registry import FORMAT, METRICS
-from matriarch.controller.queue import WorkQueue
-from matriarch.controller.reconcile import DEADLINE
+from matriarch.controller.queue import DEADLINE, WorkQueue
 
 WATCH_STALL_TIMEOUT = 60.0  # seconds
 MAX_LOOP_LAG = 10.0  # seconds that the event loop may lag

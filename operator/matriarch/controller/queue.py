@@ -21,6 +21,11 @@ from typing import NamedTuple
 from matriarch.common.backoff import backoff
 
 MIN_RETRY_DELAY, MAX_RETRY_DELAY = 0.5, 300.0  # seconds
+DEADLINE = 300.0
+"""Seconds that one reconcile may take. Every call inside it has its own, shorter timeout.
+
+A reconcile can make dozens of requests in a row, and must reach its status write even if each takes several seconds.
+"""
 
 
 class Key(NamedTuple):

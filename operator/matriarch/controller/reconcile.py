@@ -20,7 +20,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.controller.backup import context as backup_context
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS
-from matriarch.controller.queue import Key, WorkQueue
+from matriarch.controller.queue import DEADLINE, Key, WorkQueue
 from matriarch.controller.restore import application
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, Conflict
@@ -28,19 +28,13 @@ from matriarch.kube.kinds import KINDS
 
 Reconciler = Callable[[Key, Env], Awaitable[float | None]]
 
-DEADLINE = 300.0
-"""Seconds that one reconcile may take. Every call inside it has its own, shorter timeout.
-
-A reconcile can make dozens of requests in a row, and must reach its status write even if each takes several seconds.
-"""
-
 log = logging.getLogger(__name__)
 
 RECONCILERS: dict[str, Reconciler] = {}
 
 
 def reconciles(kind: str) -> Callable[[Reconciler], Reconciler]:
-    """Register the reconciler of a kind. `controller/main.py` imports every module that uses this."""
+    """Register the reconciler of a kind. `controller/leader.py` imports every module that uses this."""
 
     def register(fn: Reconciler) -> Reconciler:
         if kind in RECONCILERS:

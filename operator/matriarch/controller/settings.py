@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 
 from matriarch.common.errors import Refused
 
+MANAGER = "matriarch-controller"
+
 _UPDATES_AT_ONCE = 5
 _LITESTREAM_IMAGE = "docker.io/litestream/litestream:0.5.18"
 

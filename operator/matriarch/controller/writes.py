@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterable
 from typing import Literal
 
 from matriarch.common.errors import MatriarchError
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.cluster.health_events import health_events
 from matriarch.decide.conditions import Condition, next_conditions
 from matriarch.decide.objects import condition_of, has_finalizer, status_of, without_none

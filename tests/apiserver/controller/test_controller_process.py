@@ -18,14 +18,12 @@ import pytest
 from dev.clients.kubectl import Kubectl
 from dev.host import PROJECT
 from dev.machine.ports import free_port
-from matriarch.controller.agent_client import AgentClient
-from matriarch.controller.env import MANAGER, Env
 from matriarch.controller.health import Health
 from matriarch.controller.main import LOCK, run
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import WorkQueue
+from matriarch.controller.settings import MANAGER
 from matriarch.kube.client import Kube
-from matriarch.kube.events import Recorder
 from tests.apiserver.cluster_world import IMAGE, ClusterWorld, cluster_world, install_crds
 
 __all__ = ["cluster_world"]
@@ -49,19 +47,15 @@ async def controller(
 ) -> AsyncIterator[tuple[asyncio.Task[None], asyncio.Event, Health]]:
     """One controller in this process, with a client of its own."""
     kube = client(world.kube._connection, manager=MANAGER)
-    agents = AgentClient()
-    queue = WorkQueue()
     settings = replace(world.env.settings, pod_name=name)
-    health = Health(queue)
+    health = Health(WorkQueue())
     stop = asyncio.Event()
-    env = Env(kube, agents, Recorder(kube, MANAGER), queue, settings)
-    task = asyncio.create_task(run(env, stop, health=health))
+    task = asyncio.create_task(run(kube, settings, stop, health=health))
     try:
         yield task, stop, health
     finally:
         stop.set()
         await asyncio.wait_for(task, 30)
-        await agents.close()
         await kube.close()
 
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from matriarch.cli.kubernetes.cluster import render_status
-from matriarch.controller import main  # noqa: F401 - registers the reconcilers
+from matriarch.controller import leader  # noqa: F401 - registers the reconcilers
 from matriarch.controller.cluster import dependants
 from matriarch.controller.major_upgrade.gather import _awaited_import
 from matriarch.controller.metrics.registry import METRICS

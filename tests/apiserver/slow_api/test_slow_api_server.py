@@ -8,13 +8,12 @@ from dataclasses import replace
 
 import pytest
 
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.health import Health
 from matriarch.controller.main import LOCK, run
 from matriarch.controller.queue import Key, WorkQueue
 from matriarch.controller.reconcile import RECONCILERS
 from matriarch.kube.client import Kube
-from matriarch.kube.events import Recorder
 from matriarch.kube.lease import Leadership
 from tests.apiserver.backup_world import World, backup_result
 from tests.apiserver.cluster_world import SPEC
@@ -41,10 +40,9 @@ async def test_the_controller_keeps_its_lease_and_makes_progress(
     await world.create("Backup", "nightly", {"cluster": "orders"})
     await world.create("DatabaseCluster", "new", SPEC)
     settings = replace(world.env.settings, namespace=world.namespace, watch_namespace=world.namespace, pod_name="one")
-    env = Env(slow_kube, world.env.agents, Recorder(slow_kube, MANAGER), WorkQueue(), settings)
     stop = asyncio.Event()
     gave_up = asyncio.Event()
-    health = Health(env.queue)
+    health = Health(WorkQueue())
 
     async def until(condition: Callable[[], Awaitable[object]]) -> None:
         async with asyncio.timeout(300):
@@ -61,7 +59,7 @@ async def test_the_controller_keeps_its_lease_and_makes_progress(
         return await status("Backup", "nightly", "phase") == "Complete"
 
     await health.serve(0)
-    running = asyncio.create_task(run(env, stop, health=health, give_up=gave_up.set))
+    running = asyncio.create_task(run(slow_kube, settings, stop, health=health, give_up=gave_up.set))
     try:
         await until(lambda: world.jobs("backup"))
         (job,) = await world.jobs("backup")

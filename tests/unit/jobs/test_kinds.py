@@ -61,7 +61,7 @@ def test_the_unused_keys_of_0_3_0_are_written_and_read() -> None:
 
 
 def test_the_controller_loads_no_handler() -> None:
-    program = "import sys, matriarch.controller.main, matriarch.controller.schedule.reconcile; print(*sys.modules)"
+    program = "import sys, matriarch.controller.leader, matriarch.controller.schedule.reconcile; print(*sys.modules)"
     env = {**os.environ, "PYTHONPATH": "operator"}
     loaded = set(subprocess.check_output([sys.executable, "-c", program], env=env, text=True, timeout=60).split())
     assert "matriarch.jobs.kinds" in loaded

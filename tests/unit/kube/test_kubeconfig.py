@@ -205,7 +205,7 @@ def test_pods_and_the_commands_start_need_no_kubernetes_package() -> None:
     code = (
         "import sys; sys.modules['kubernetes'] = None\n"  # makes every import of it fail
         "import matriarch.agent.main, matriarch.agent.pooler.main, matriarch.backup.job, matriarch.cli.main\n"
-        "import matriarch.cli.kubernetes.cluster, matriarch.controller.main, matriarch.web"
+        "import matriarch.cli.kubernetes.cluster, matriarch.controller.leader, matriarch.web"
     )
     environment = {**os.environ, "PYTHONPATH": str(PROJECT / "operator")}
     subprocess.run([sys.executable, "-c", code], env=environment, timeout=120, check=True)

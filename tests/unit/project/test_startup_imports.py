@@ -58,7 +58,8 @@ async def test_status_imports_little(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("module", "limit", "unneeded"),
     [
-        ("controller.main", 690, {"boto3", "numpy"}),
+        ("controller.main", 40, {"kopf", "pydantic", "asyncpg"}),
+        ("controller.leader", 690, {"boto3", "numpy"}),
         ("web.__main__", 140, {"pydantic", PLANNER}),
         ("backup.job", 82, {"boto3", "numpy", PLANNER}),
     ],
@@ -71,7 +72,7 @@ def test_pods_import_little(module: str, limit: int, unneeded: set[str]) -> None
 
 def test_the_controller_starts_without_building_the_validators_of_resources() -> None:
     code = (
-        "import matriarch.controller.main; from matriarch.api.model import Resource\n"
+        "import matriarch.controller.leader; from matriarch.api.model import Resource\n"
         "print(sum(model.__pydantic_complete__ for model in Resource.__subclasses__()))"
     )
     assert run_python(code) == ["0"]

@@ -25,8 +25,9 @@ from matriarch.controller.cluster.objects import ownership
 from matriarch.controller.cluster.objects.desired import credentials
 from matriarch.controller.cluster.objects.drift import has_stale_pooler_entries
 from matriarch.controller.cluster.view import ERASING, ClusterView
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.cluster.action_text import describe_action
 from matriarch.decide.cluster.actions import (
     Action,

@@ -50,11 +50,12 @@ from matriarch.controller.cluster.temporary_instance import with_temporary_insta
 from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.database.libraries import cluster_preload
 from matriarch.controller.database.pooler import resets_sessions
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.images import default_image, missing_image_error
 from matriarch.controller.major_upgrade.data_version import data_version, recorded_version, with_version
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.holds import check_restore_hold
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.cluster import volume_replacement
 from matriarch.decide.cluster.certificates import plan_certificates
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Ref

@@ -13,7 +13,7 @@ from matriarch.api.maintenance import MaintenanceRun
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Unavailable
 from matriarch.common.text_limits import MAX_STATUS_TEXT
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, read_job
 from matriarch.controller.jobs.status import is_stuck
 from matriarch.controller.maintenance.gather import Gathered
@@ -21,6 +21,7 @@ from matriarch.controller.maintenance.job import job_tasks, owned, revoke_access
 from matriarch.controller.maintenance.logs import review_logs
 from matriarch.controller.maintenance.monitor import read_insights
 from matriarch.controller.security import audit_cluster
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.maintenance.cluster_checks import RECENT_DRILL, Drills, check_cluster, drill_result, plan_drills
 from matriarch.decide.maintenance.log_review import LOG_TASKS, with_log_reviews
 from matriarch.decide.maintenance.report import RunReport, TaskResult, build_report, format_report

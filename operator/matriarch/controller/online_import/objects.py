@@ -12,8 +12,9 @@ from matriarch.common import pki
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.cluster.objects.drift import comparable, is_subset
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.online_import.credentials import ImportCredentials
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.objects import is_owned_by, labels_of, secret_data
 from matriarch.decide.operations.states import OperationState
 from matriarch.jobs.import_spec import CONFIG_KEY, REPORT_KEY, REQUEST_KEY, Config, Report, Request

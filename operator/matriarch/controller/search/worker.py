@@ -12,9 +12,10 @@ from matriarch.common import pki
 from matriarch.common.documents import to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.cluster.objects.drift import comparable, is_subset
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.monitor_client import Monitor
 from matriarch.controller.protected_secrets import SecretGuard
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.objects import labels_of, status_of
 from matriarch.kube.client import Object
 from matriarch.postgres.monitoring import METRICS_PORT

@@ -12,9 +12,10 @@ from matriarch.controller.backup import health
 from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_subset
 from matriarch.controller.cluster.objects.metadata import sync_metadata
 from matriarch.controller.cluster.status import refuse
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.operations import admission
+from matriarch.controller.settings import MANAGER
 from matriarch.controller.sqlite.gather import SqliteView, gather
 from matriarch.controller.sqlite.restore import node_of_source
 from matriarch.controller.sqlite.status import report

@@ -11,7 +11,8 @@ from matriarch.common import pki
 from matriarch.common.errors import Refused
 from matriarch.controller.cluster.objects.drift import comparable, has_stale_source_ranges, is_subset
 from matriarch.controller.cluster.objects.metadata import sync_metadata
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
+from matriarch.controller.settings import MANAGER
 from matriarch.controller.topology.journal import KEY, StoredJournal
 from matriarch.controller.topology.view import TopologyView
 from matriarch.decide.cluster.facts import Ref

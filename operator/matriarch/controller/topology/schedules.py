@@ -13,8 +13,9 @@ from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.common.errors import Refused
 from matriarch.common.text_limits import MAX_CONDITION_MESSAGE
 from matriarch.controller.backup.context import BackupContext, is_pinned
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
 from matriarch.controller.schedule.drill_status import kept_records
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import annotations_of, child_metadata, is_owned_by, labels_of, status_of

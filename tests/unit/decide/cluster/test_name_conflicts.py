@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from matriarch.controller.cluster.objects.ownership import belongs_to_cluster
-from matriarch.controller.env import MANAGER
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.cluster.actions import (
     Apply,
     BeginSwitchover,

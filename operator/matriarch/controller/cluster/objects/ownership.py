@@ -11,7 +11,8 @@ import asyncio
 from matriarch.controller.cluster.credentials.certificates import leaf_secrets
 from matriarch.controller.cluster.objects.desired import credential_secrets
 from matriarch.controller.cluster.view import ClusterView
-from matriarch.controller.env import MANAGER, Env
+from matriarch.controller.env import Env
+from matriarch.controller.settings import MANAGER
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.ha.lease_codec import ANNOTATION
 from matriarch.decide.objects import is_owned_by, labels_of
