@@ -61,9 +61,8 @@ def is_outdated(facts: ClusterSnapshot, instance: Instance) -> bool:
     """Return whether an edit of the spec asks for another volume than the instance has."""
     if instance.claim is None or instance.claim.terminating:
         return False
-    return _is_too_large(facts, instance.claim) or (
-        _state(facts).changing_class and _has_other_class(facts, instance.claim)
-    )
+    # Any replacement checks the class. The operator may have used an edit of it, and crashed before recording that.
+    return _is_too_large(facts, instance.claim) or (is_running(facts) and _has_other_class(facts, instance.claim))
 
 
 def allows_smaller_volume(facts: ClusterSnapshot) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from matriarch.decide.cluster.actions import BeginSwitchover, CreateClaim, DiscardClaim, GrowClaim, ReplaceClaim
@@ -98,6 +98,7 @@ EDITS = st.tuples(
 
 
 @given(st.sampled_from([2, 3]), st.lists(EDITS, min_size=1, max_size=3), st.sampled_from([None, "fast"]))
+@example(2, [(None, SIZE // 2, 5, set()), ("fast", SIZE // 2, 2, {0, 1})], None)
 def test_further_edits_and_operator_restarts_end_in_the_last_spec(count, edits, last):
     cluster = running(count)
     for name, size, rounds, crashes in edits:
