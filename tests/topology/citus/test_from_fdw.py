@@ -30,10 +30,16 @@ ADD_PROJECTS = """
 PROJECTS = 'SELECT array_agg(p ORDER BY id)::text FROM (SELECT * FROM "Project" OFFSET 0) p'
 
 
+def read_table(entry):
+    fields = dict(entry)
+    unenforced_keys = tuple(fields.pop("unenforcedKeys", ()))
+    return Table(**fields, unenforced_keys=unenforced_keys)
+
+
 async def start_sample(servers, name, **options):
     cluster, _ = yaml.safe_load_all((PROJECT / "manifests/samples" / name).read_text())
     sharded = cluster["spec"]["replication"]["sharded"]
-    tables = tuple(Table(**table) for table in sharded["tables"])
+    tables = tuple(map(read_table, sharded["tables"]))
     unlisted = sharded.get("unlistedTables", "reference")
     await servers.start(
         sharded["engine"], "co", "s1", "s2", tables=tables, buckets=4, unlisted_tables=unlisted, **options
