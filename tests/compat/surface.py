@@ -125,7 +125,9 @@ def rest_api(checkout: Checkout) -> set[str]:
 # Reads the parser, because the help omits aliases.
 _COMMANDS = r"""
 import importlib, sys, typer
-pending = [("matriarch", typer.main.get_command(importlib.import_module(sys.argv[1].partition(":")[0]).app), None)]
+module = importlib.import_module(sys.argv[1].partition(":")[0])
+app = module.build_app() if hasattr(module, "build_app") else module.app  # Releases up to 0.6 build it on import.
+pending = [("matriarch", typer.main.get_command(app), None)]
 for path, command, parent in pending:
     context = command.make_context(path, [], parent=parent, resilient_parsing=True)
     flags = [flag for each in command.get_params(context) for flag in (*each.opts, *each.secondary_opts)]

@@ -126,7 +126,7 @@ BREAKING_CHANGES = [
     ("helm_values", "helm/*/values.*", "updatesAtOnce", "other", "values.updatesAtOnce"),
     ("rest_api", "docs/reference/openapi.json", '"post":', '"put":', "POST /api/database/backup"),
     ("commands", "operator/**/*.py", "--drop-old", "--other", "matriarch restore --drop-old"),
-    ("commands", "operator/**/*.py", '"list": cluster.', '"other": cluster.', "matriarch list"),
+    ("commands", "operator/**/*.py", '"list": "cluster:', '"other": "cluster:', "matriarch list"),
     ("console_scripts", "pyproject.toml", "kubectl-matriarch", "other", "kubectl-matriarch"),
     ("image_entry_points", "images/*/Containerfile", '.supervisor"', '.other"', ENTRY_POINTS["supervisor"]["module"]),
     ("conditions_and_reasons", "operator/**/*.py", '"QuorumLost"', '"Other"', "QuorumLost"),
