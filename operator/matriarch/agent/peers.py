@@ -9,6 +9,7 @@ from typing import Any
 import aiohttp
 
 from matriarch.agent.tls import Tls
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Refused, Unavailable
 
 PORT = 7443
@@ -67,4 +68,4 @@ class Peers:
         except TimeoutError:
             raise Unavailable(f"{instance} did not respond to {path} within {timeout:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError, AttributeError) as e:
-            raise Unavailable(f"{instance}: {path}: {type(e).__name__} {e}") from e
+            raise Unavailable(f"{instance}: {path}: {connection_error_text(e)}") from e

@@ -21,6 +21,7 @@ from typing import Any
 import aiohttp
 
 from matriarch.common import pki
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.handshake import load_pair
 from matriarch.common.x509 import relax_x509_checks
@@ -135,7 +136,7 @@ class AgentClient:
                 connection.request_status()
                 return self._keep(host, connection, await connection.response(_MAX_RESPONSE_BYTES))
         except (OSError, ValueError) as e:
-            raise Unavailable(f"{instance}: /v1/status: {type(e).__name__} {e}".strip()) from e
+            raise Unavailable(f"{instance}: /v1/status: {connection_error_text(e)}") from e
         finally:
             if connection is not None and self._kept.get(host) is not connection:
                 connection.close()
@@ -237,7 +238,7 @@ class AgentClient:
         except TimeoutError as e:
             raise AgentTimeout(f"{instance}: {path} did not answer within {limit:g} s") from e
         except (aiohttp.ClientError, OSError, ValueError) as e:
-            raise Unavailable(f"{instance}: {path}: {type(e).__name__} {e}".strip()) from e
+            raise Unavailable(f"{instance}: {path}: {connection_error_text(e)}") from e
 
     def _cached_context(self, credentials: AgentCredentials) -> ssl.SSLContext | None:
         known = self._contexts.get((credentials.namespace, credentials.cluster))

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 import aiohttp
 
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.documents import from_document
 from matriarch.common.errors import Unavailable
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
@@ -41,7 +42,7 @@ class Monitor:
             async with aiohttp.request("GET", url, timeout=timeout, allow_redirects=False) as response:
                 body = await read_body(response, MAX_RESPONSE)
         except (aiohttp.ClientError, OSError) as error:
-            cause = str(error) or "no response"
+            cause = connection_error_text(error)
             message = f"The monitor of {self.pod} is not reachable on port {METRICS_PORT}: {cause}."
             raise Unavailable(message) from error
         except ValueError as error:

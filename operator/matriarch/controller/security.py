@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import aiohttp
 
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Unavailable
 from matriarch.controller.env import Env
 from matriarch.controller.images import default_image
@@ -39,5 +40,5 @@ async def _read_metrics(pod: Object) -> str:
                 if len(body) > _MAX_RESPONSE:
                     raise Unavailable("the monitor's response is too long")
     except (aiohttp.ClientError, OSError) as error:
-        raise Unavailable(f"the monitor is not reachable: {str(error) or 'no response'}") from error
+        raise Unavailable(f"the monitor is not reachable: {connection_error_text(error)}") from error
     return body.decode(errors="replace")

@@ -20,6 +20,7 @@ from typing import Any, Self
 
 import aiohttp
 
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Unavailable
 from matriarch.kube.config import Connection, connection
 from matriarch.kube.errors import ApiError, Gone, NotFound, WebhookUnavailable, from_response
@@ -311,7 +312,7 @@ class Kube:
             self._cut_at = self._cut_at or time.clock_gettime_ns(_CLOCK)
             raise Unavailable(f"watch {path}: {e}") from e
         except (aiohttp.ClientError, TimeoutError, OSError) as e:
-            raise self._record_unavailable(f"watch {path}: {type(e).__name__} {e}".strip()) from e
+            raise self._record_unavailable(f"watch {path}: {connection_error_text(e)}") from e
 
     async def log_lines(self, namespace: str, pod: str, query: Mapping[str, str]) -> AsyncGenerator[str]:
         """Yield the lines of a container's log, each cut to MAX_LINE_BYTES. Raise ApiError or Unavailable."""
@@ -328,7 +329,7 @@ class Kube:
                 if rest:
                     yield rest.decode(errors="replace")
         except (aiohttp.ClientError, OSError) as error:
-            raise Unavailable(f"GET {path}: {type(error).__name__} {error}".strip()) from error
+            raise Unavailable(f"GET {path}: {connection_error_text(error)}") from error
 
     async def close(self) -> None:
         """Close all connections. Running watches end with an error."""
@@ -373,7 +374,7 @@ class Kube:
         except TimeoutError as e:
             raise self._record_unavailable(f"{method} {path}: no answer within {timeout:g} s") from e
         except (aiohttp.ClientError, OSError, ValueError) as e:
-            raise self._record_unavailable(f"{method} {path}: {type(e).__name__} {e}".strip()) from e
+            raise self._record_unavailable(f"{method} {path}: {connection_error_text(e)}") from e
 
     def _record_unavailable(self, reason: str) -> Unavailable:
         self._unavailable_at = time.clock_gettime_ns(_CLOCK)

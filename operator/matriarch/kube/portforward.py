@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 
 import aiohttp
 
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Unavailable
 from matriarch.kube.config import Connection
 from matriarch.kube.errors import from_response
@@ -91,7 +92,7 @@ async def _upgrade(
             return await _upgrade(session, server, path, port, fresh=True)
         raise from_response(error.status, b"the port-forward was not opened", doing=f"GET {path}") from None
     except (aiohttp.ClientError, OSError) as error:
-        raise Unavailable(f"GET {path}: {str(error) or 'no response'}") from error
+        raise Unavailable(f"GET {path}: {connection_error_text(error)}") from error
 
 
 async def _ping(socket: aiohttp.ClientWebSocketResponse[bool]) -> None:

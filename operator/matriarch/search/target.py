@@ -13,6 +13,7 @@ from typing import Any
 
 import aiohttp
 
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.x509 import relax_x509_checks
 
@@ -42,7 +43,9 @@ class Target:
             message = f"The certificate of {self._url} is not trusted: {error.certificate_error}. Check target.ca."
             raise Refused(message, reason="TargetRefused") from error
         except (aiohttp.ClientError, OSError) as error:
-            cause = error.os_error if isinstance(error, aiohttp.ClientConnectorError) else type(error).__name__
+            cause = type(error).__name__
+            if isinstance(error, aiohttp.ClientConnectorError):
+                cause = connection_error_text(error.os_error)
             raise Unavailable(f"No response from {self._url}: {cause}.", reason="TargetUnavailable") from error
         document = _json_object(text)
         if status in allow or (status < 300 and document is not None):

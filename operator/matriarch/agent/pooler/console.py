@@ -10,6 +10,7 @@ import contextlib
 import struct
 from pathlib import Path
 
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, CONSOLE_USER, LOOKUP_DATABASE
 
@@ -47,7 +48,7 @@ class Console:
                     self.close()
                     raise
         except (OSError, EOFError, TimeoutError, ValueError, struct.error) as e:
-            raise Unavailable(f"PgBouncer admin command {command} failed: {type(e).__name__} {e}") from e
+            raise Unavailable(f"PgBouncer admin command {command} failed: {connection_error_text(e)}") from e
 
     def close(self) -> None:
         """Close the connection. PgBouncer abandons a PAUSE that is still pending on it."""

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import asyncpg
 
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.pgbouncer import LOOKUP_DATABASE, POOLER_ROLE
 from matriarch.sql.sessions import connect
@@ -50,7 +51,7 @@ class Sentinel:
             return await self._connection.fetchval(query, *arguments, timeout=timeout)
         except _ERRORS as e:
             self.close()
-            raise Unavailable(f"{self.identity.instance}: {type(e).__name__} {e}") from e
+            raise Unavailable(f"{self.identity.instance}: {connection_error_text(e)}") from e
 
     def close(self) -> None:
         """Close the session and wake any task that is waiting on `lost`."""
@@ -80,7 +81,7 @@ async def connect_to_primary(host: str, tls: Path, seconds: float, *, port: int 
     except _ERRORS as e:
         if connection is not None:
             connection.terminate()
-        raise Unavailable(f"{host}: {type(e).__name__} {e}") from e
+        raise Unavailable(f"{host}: {connection_error_text(e)}") from e
     except BaseException:
         if connection is not None:
             connection.terminate()

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any
 
 import aiohttp
 
+from matriarch.common.connection_errors import connection_error_text
+
 if TYPE_CHECKING:
     from matriarch.agent.instance import Instance
 
@@ -63,4 +65,4 @@ async def _notify_pooler(
             if answer.status != 200 or response.get("paused") is False:
                 log.warning("pooler %s, %s: %s", address, what, response)
     except (TimeoutError, OSError, ValueError, AttributeError, aiohttp.ClientError) as e:
-        log.warning("pooler %s, %s: %s %s", address, what, type(e).__name__, e)
+        log.warning("pooler %s, %s: %s", address, what, connection_error_text(e))

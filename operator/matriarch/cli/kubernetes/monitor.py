@@ -14,6 +14,7 @@ import aiohttp
 from matriarch.cli.insights_output import with_printable_errors
 from matriarch.cli.kubernetes.cluster import call, get_current_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.common.connection_errors import connection_error_text
 from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
@@ -138,7 +139,7 @@ async def read_metrics(kube: PodClient, pod: Object) -> str:
         async with asyncio.timeout(METRICS_TIMEOUT):
             status, body = await kube.proxy_get(pod["metadata"]["namespace"], target, "/metrics", {})
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise Unavailable(f"the monitor is not reachable: {str(error) or 'no response'}") from error
+        raise Unavailable(f"the monitor is not reachable: {connection_error_text(error)}") from error
     if status in (401, 403):
         raise Unavailable("reading the monitor needs the permission to `get` pods/proxy")
     if status != 200:
