@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import shutil
 from pathlib import Path
@@ -10,6 +9,7 @@ from pathlib import Path
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
+from matriarch.common.volume_usage import file_system_type
 
 FIELD_VARIABLE = "MATRIARCH_SCRATCH_FIELD"  # the field that configures a Job's scratch volume
 LIMIT_VARIABLE = "MATRIARCH_SCRATCH_BYTES"  # an emptyDir's size limit, which its file system does not show
@@ -20,7 +20,9 @@ def require_scratch(folder: Path, min_bytes: int) -> None:
     """Raise Refused (NoRoom) if `min_bytes` do not fit into the existing `folder`."""
     usage = shutil.disk_usage(folder)
     free = min(usage.free, int(os.environ.get(LIMIT_VARIABLE) or usage.free))
-    if min_bytes <= free or not usage.total or _may_compress(folder):  # Some network file systems report no size.
+    if min_bytes <= free or not usage.total:  # Some network file systems report no size.
+        return
+    if file_system_type(folder) in _COMPRESSING:
         return
     advice = "Choose a larger directory with --scratch."
     if field := os.environ.get(FIELD_VARIABLE):
@@ -29,13 +31,3 @@ def require_scratch(folder: Path, min_bytes: int) -> None:
         f"The temporary copy needs at least {size(min_bytes)}, but {folder} has {size(free)} free. {advice}",
         reason=Reason.NO_ROOM,
     )
-
-
-def _may_compress(folder: Path) -> bool:
-    types = {}
-    with contextlib.suppress(OSError):
-        for line in Path("/proc/self/mounts").read_text(errors="replace").splitlines():
-            _, mount_point, kind, *_ = line.split(" ")
-            types[Path(mount_point)] = kind
-    resolved = folder.resolve()
-    return next((types[path] in _COMPRESSING for path in (resolved, *resolved.parents) if path in types), False)

@@ -69,6 +69,17 @@ class VolumeMeter:
         self._next_scan = now + max(self._interval, min((now - started) * _PAUSE_FACTOR, _MAX_PAUSE))
 
 
+def file_system_type(folder: Path) -> str:
+    """Return the type of the file system that holds `folder`, such as "xfs", or "" if it is unknown."""
+    types = {}
+    with suppress(OSError):
+        for line in Path("/proc/self/mounts").read_text(errors="replace").splitlines():
+            _, mount_point, kind, *_ = line.split(" ")
+            types[Path(mount_point)] = kind
+    resolved = folder.resolve()
+    return next((types[path] for path in (resolved, *resolved.parents) if path in types), "")
+
+
 def is_shared_mount(mountinfo: str, path: str) -> bool:
     """Return whether `path` mounts an NFS export or a subdirectory of a file system. See proc_pid_mountinfo(5)."""
     for line in reversed(mountinfo.splitlines()):

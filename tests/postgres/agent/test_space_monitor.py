@@ -1,10 +1,11 @@
 """The agent keeps WAL replay and autovacuum from filling a volume. The guard inside PostgreSQL sees neither."""
 
 import asyncio
+import os
 import subprocess
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -31,6 +32,22 @@ async def ballast(box):
         for member in box.members:
             member.kill()
         await asyncio.to_thread(subprocess.run, ["umount", "--lazy", volume], check=True)
+
+
+@pytest.fixture
+def xfs_volume(tmp_path):
+    image = tmp_path / "image"
+    image.touch()
+    os.truncate(image, 1024 * MB)
+    volume = tmp_path / "volume"
+    volume.mkdir()
+    subprocess.run(["mkfs.xfs", "-q", image], check=True)
+    subprocess.run(["mount", "-o", "loop", image, volume], check=True)
+    try:
+        yield volume
+    finally:
+        subprocess.run(["umount", "--lazy", volume], check=True)
+        image.unlink()
 
 
 @asynccontextmanager
@@ -89,6 +106,19 @@ async def test_standby_that_is_short_of_space_removes_its_old_wal(box, ballast):
     async with running_monitor(standby, ballast, "standby"):
         fill_volume(standby, leave=70 * MB)
         await eventually(lambda: ballast.measure()[1] > 100 * MB, "old WAL is removed", within=20)
+
+
+async def test_standby_gets_back_the_space_that_xfs_preallocated_for_a_growing_table(xfs_volume):
+    ballast = Ballast(xfs_volume)
+    server = Mock(quorum=AsyncMock(), handle=SimpleNamespace(children=lambda _: []))
+    standby = SimpleNamespace(instance="orders-2", server=server)
+    with (xfs_volume / "table").open("wb", buffering=0) as table, (xfs_volume / "filler").open("wb") as filler:
+        while os.fstat(table.fileno()).st_blocks * 512 - table.tell() < 60 * MB:
+            table.write(bytes(MB))
+        os.fsync(table.fileno())
+        os.posix_fallocate(filler.fileno(), 0, ballast.measure()[1] - 11 * MB)
+        async with running_monitor(standby, ballast, "standby"):
+            assert ballast.measure()[1] > 64 * MB
 
 
 async def test_autovacuum_of_a_rolled_back_load_leaves_space_for_queries(box, ballast):

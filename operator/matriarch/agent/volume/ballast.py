@@ -6,15 +6,17 @@ not vote.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import logging
 import os
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeVar
 
-from matriarch.common.volume_usage import VolumeMeter
+from matriarch.common.volume_usage import VolumeMeter, file_system_type
 
 log = logging.getLogger(__name__)
 
@@ -23,6 +25,7 @@ T = TypeVar("T")
 VOLUME = Path("/var/lib/matriarch")
 AGENT_RESERVE_BYTES = 1 << 20  # size of the small reserve in bytes
 MAX_ATTEMPTS = 3
+XFS_EXTENT_BYTES = 8 << 30  # XFS grants or refuses a request of up to this size as a whole
 
 
 class Ballast:
@@ -32,6 +35,7 @@ class Ballast:
         self.ballast = volume / "ballast"
         self._agent_reserve = volume / "member" / ".crumb"
         self.meter = VolumeMeter(volume, interval=60.0)
+        self._is_xfs = file_system_type(volume) == "xfs"
 
     def measure(self) -> tuple[int, int, int]:
         """Return the volume's total bytes, its free bytes and the size of the ballast."""
@@ -66,6 +70,17 @@ class Ballast:
     def release(self) -> None:
         """Delete the ballast to free its space."""
         self.ballast.unlink(missing_ok=True)
+
+    def reclaim_preallocation(self) -> None:
+        """Make XFS free the space that it has set aside behind growing files. Call it only on a full volume.
+
+        XFS reports that space as used, and frees it after five minutes or when a request does not fit. Other file
+        systems would fill up with a part of such a request.
+        """
+        if not self._is_xfs:
+            return
+        with contextlib.suppress(OSError), tempfile.TemporaryFile(dir=self.ballast.parent) as file:
+            os.posix_fallocate(file.fileno(), 0, XFS_EXTENT_BYTES)
 
     def allocate_agent_reserve(self) -> None:
         """Allocate the small reserve for the agent's own files, if there is enough free space."""

@@ -70,6 +70,10 @@ class DiskSpaceMonitor:
             self._reserve.is_read_only
         )
         now = await self._disk(self._measure, before)
+        if now.state == "full" and not instance.is_holder:
+            # A full standby stops streaming, so it would never make the write that frees this space.
+            await self._disk(self._reserve.reclaim_preallocation)
+            now = await self._disk(self._measure, before)
 
         # Release the ballast in an emergency, and restore the reserves once there is space.
         ended = instance.server.postmaster() is None and any(
