@@ -19,9 +19,9 @@ from tests.topology.citus.bank import citus_image
 
 pytestmark = pytest.mark.timeout(1200)
 
-PACKAGE = "postgresql-17-citus-14.1"
-CONTROL = f"""Package: {PACKAGE}
-Version: 14.1.7.citus-1
+VERSIONS = {"14.1": "14.1.7", "14.0": "14.0.3"}  # by series
+CONTROL = """Package: {package}
+Version: {version}.citus-1
 Architecture: all
 Depends: postgresql-17
 Maintainer: none
@@ -29,18 +29,27 @@ Description: Citus
 """
 
 
-def create_repository(root, installed):
-    tree = root / "trixie" / PACKAGE
+def write_package(tree, version, installed):
+    package = tree.name
     for folder in ("usr/lib/postgresql/17/lib", "usr/share/postgresql/17/extension"):
         (tree / folder).mkdir(parents=True)
         for path in (installed / folder).glob("citus*"):
             copy = shutil.copytree if path.is_dir() else shutil.copy
             copy(path, tree / folder / path.name)
-    for name, text in {"DEBIAN/control": CONTROL, f"usr/share/doc/{PACKAGE}/copyright": "the notice"}.items():
+    control = CONTROL.format(package=package, version=version)
+    for name, text in {"DEBIAN/control": control, f"usr/share/doc/{package}/copyright": "the notice"}.items():
         (tree / name).parent.mkdir(mode=0o755, parents=True)
         (tree / name).write_text(text)
+
+
+def create_repository(root, installed):
     debian = root / "community/debian"
-    write_signed_indexes(debian, {"trixie": add_to_pool(debian, tree)})
+    index = ""
+    for series, version in VERSIONS.items():
+        tree = root / "trixie" / f"postgresql-17-citus-{series}"
+        write_package(tree, version, installed)
+        index += add_to_pool(debian, tree)
+    write_signed_indexes(debian, {"trixie": index})
     (debian / "key.asc").rename(root / "community/gpgkey")
 
 
@@ -54,7 +63,13 @@ def build(tmp_path_factory):
     with serving(handler, tmp_path_factory.mktemp("tls")) as url, pytest.MonkeyPatch.context() as patch:
         patch.setenv("MATRIARCH_CITUS_MIRROR", f"{url}/community/")
         patch.setattr(images, "ARCHIVES", root / "archives")
-        yield lambda: citus.build(postgres).name
+
+        def build_image():
+            image = citus.build(postgres)
+            image.archive.unlink()  # Tests remove their images, and an archive would make the next build do nothing.
+            return image.name
+
+        yield build_image
     shutil.rmtree(root)
 
 
@@ -68,6 +83,16 @@ def test_the_image_has_citus_with_its_licence_and_source(build):
         assert "/citusdata/citus/tree/v14.1.7\n" in shell("cat /usr/share/doc/citus/SOURCE")
     finally:
         succeeds(images.engine(), "rmi", image)
+
+
+def test_another_series_is_not_taken_from_the_layer_cache(build, monkeypatch):
+    built = [build()]
+    try:
+        monkeypatch.setenv("MATRIARCH_CITUS_VERSION", "14.0")
+        built.append(build())
+        assert "/tree/v14.0.3\n" in start_check.run_script(built[-1], "cat /usr/share/doc/citus/SOURCE")
+    finally:
+        succeeds(images.engine(), "rmi", *built)
 
 
 def test_a_repository_with_another_signature_is_refused(build, tmp_path, monkeypatch):
