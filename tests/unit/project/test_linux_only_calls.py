@@ -29,8 +29,8 @@ REVIEWED = {
     ("backup.postgresql.recovery.reuse", "fcntl.ioctl"): "OSError selects copying",
     ("backup.postgresql.subprocesses", "fcntl.ioctl"): "FIONREAD is portable",
     ("backup.postgresql.wal_archive.main", "/proc"): "the OOM score is optional",
-    ("common.scratch", "/proc"): "the file system is assumed not to compress",
     ("common.stalls", "/proc"): "only reported progress extends the deadline",
+    ("common.volume_usage", "/proc"): "the file system's type is unknown, so no rule for a type applies",
     ("insights.sqlite.processes", "/proc"): "the list is empty, and a note explains that",
 }
 
