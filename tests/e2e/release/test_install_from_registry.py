@@ -69,7 +69,7 @@ def test_the_quickstart_passes_after_helm_install_and_after_kubectl_apply(
     pinned_images = set(shell("tar -xzf dist/samples.tar.gz; grep -v /cli: dist/images.txt").split())
 
     def quickstart(overlay: str) -> None:
-        shell(f"rm -rf codepal; .ci/quickstart {STEPS[overlay]}")
+        shell(f"rm -rf codepal; .ci/quickstart {STEPS[overlay]} 2>&1")  # A failure shows both streams.
         assert {
             container["image"] for pod in kubectl.list("pod") for container in pod["spec"]["containers"]
         } == pinned_images
