@@ -50,6 +50,27 @@ def test_an_invalid_index_is_reported_even_if_a_retry_skips_it(postgresql: Proje
     assert postgresql.deploy().invalid_indexes == ("reading_meter",)
 
 
+@pytest.mark.parametrize(
+    "build", ["CREATE INDEX CONCURRENTLY ON reading (meter)", "REINDEX TABLE CONCURRENTLY reading"]
+)
+def test_an_index_that_another_role_is_building_is_not_reported(postgresql: Project, build: str) -> None:
+    async def plan_during_the_build() -> tuple[str, ...]:
+        writer = await asyncpg.connect(postgresql.url)
+        try:
+            await writer.execute("BEGIN; DELETE FROM reading")  # The build waits for this transaction.
+            building = asyncio.create_task(asyncio.to_thread(postgresql.as_superuser().sql, build))
+            await asyncio.to_thread(wait_until, lambda: postgresql.sql("SELECT FROM pg_index WHERE NOT indisvalid"))
+            plan = await asyncio.to_thread(postgresql.plan)
+        finally:
+            await writer.close()
+        await building
+        return plan.invalid_indexes
+
+    postgresql.add("001_start", READINGS)
+    postgresql.deploy()
+    assert asyncio.run(plan_during_the_build()) == ()
+
+
 @pytest.mark.parametrize(("value", "warnings"), [("'L'", ["NotAtomic"]), ("E'\\114'", [])])
 def test_a_new_enum_value_can_be_used_in_the_same_file(postgresql: Project, value: str, warnings: list[str]) -> None:
     postgresql.add("001_start", SHIRTS)

@@ -90,6 +90,14 @@ _RELATION_TABLES = f"""
     WHERE t.relkind IN ('r', 'p', 'm', 'v') AND {USER_SCHEMA} AND t.relname <> ALL($1)
 """  # noqa: S608 - made of constants
 _OWN_LOCKS = "SELECT relation, mode FROM pg_locks WHERE pid = pg_backend_pid() AND locktype = 'relation' ORDER BY 1"
+# An index is also invalid while it is being built. The progress view hides another role's table, but its lock shows it.
+_INVALID_INDEXES = """
+    SELECT indexrelid::regclass::text FROM pg_index
+    WHERE NOT indisvalid AND indrelid NOT IN (
+        SELECT relation FROM pg_locks JOIN pg_stat_progress_create_index USING (pid)
+        WHERE mode = 'ShareUpdateExclusiveLock' AND relation IS NOT NULL AND datname = current_database())
+    ORDER BY 1
+"""
 _SCHEMA_OWNER = """
     SELECT format('ALTER SCHEMA %1$I OWNER TO %2$s; COMMENT ON SCHEMA %1$I IS %3$L',
                   nspname, nspowner::regrole, obj_description(oid, 'pg_namespace'))
@@ -339,8 +347,7 @@ class PostgresDatabase:
         return [tuple(row) for row in await self._fetch(sql)]
 
     async def invalid_indexes(self) -> tuple[str, ...]:
-        rows = await self._fetch("SELECT indexrelid::regclass::text FROM pg_index WHERE NOT indisvalid ORDER BY 1")
-        return tuple(row[0] for row in rows)
+        return tuple(row[0] for row in await self._fetch(_INVALID_INDEXES))
 
     async def _read_mark(self) -> tuple[str, list[str], str]:
         """Return the database's name, the lines of its comment, and the line that marks this very database."""
