@@ -63,6 +63,10 @@ STATES = {
     "restore, new": ("x.xx x.x xxxx", resource("Restore", "", phase="Pending")),
     "undo": (".... ... xxxx", resource("Restore", spec={"undo": {}}, step="undo")),
     "check": ("..x. x.x xxxx", migration("Check")),
+    "check after a restore": (
+        "..x. x.. xxxx",
+        resource("Migration", "Checking", run={"step": "Check", "created": True, "checkOnly": True, "startedAt": OLD}),
+    ),
     "checked, queued": ("..xx x.x ...x", migration("Check", OLD, "Waiting")),
     "rehearsal": ("..xx x.x xxxx", migration("Rehearse")),
     "rehearsal, long": ("..xx x.x x..x", migration("Rehearse", OLD)),

@@ -154,6 +154,8 @@ def _migration(migration: _Resource) -> Iterator[Operation]:
         is_checked = run.get("created") and (migration.is_waiting or migration.state is OperationState.CHECKING_STORE)
         if not is_checked or (migration.spec.get("backup") or {}).get("enabled") is False:
             allows.add(BACKUP)
+        if run.get("checkOnly"):  # It only reads, so a run of maintenance need not stop.
+            allows.add(MAINTENANCE)
         if migration.is_waiting or not run.get("created"):
             queued_at = datetime.fromisoformat(run["startedAt"])
     elif migration.is_waiting:  # for a rollout or a change of the members, which may need any of these
