@@ -18,6 +18,7 @@ import kopf
 from matriarch.common.backoff import backoffs
 from matriarch.common.errors import Unavailable
 from matriarch.common.x509 import relax_x509_checks
+from matriarch.controller import kopf_log
 from matriarch.controller.env import Env
 from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.settings import Settings
@@ -32,6 +33,7 @@ log = logging.getLogger(__name__)
 
 async def watch(feed: EventHandlers, env: Env) -> None:
     """Run Kopf until this task is cancelled. Raises the error that ended Kopf, unless a CRD was removed."""
+    kopf_log.install_filter()
     while True:
         missing = await _missing_at_first(feed, env)
         if missing:
