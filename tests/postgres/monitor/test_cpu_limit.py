@@ -3,6 +3,7 @@
 import asyncio
 import os
 import signal
+from contextlib import suppress
 
 from dev.kubebox import cgroups
 from matriarch.agent.monitoring import NICE
@@ -23,8 +24,10 @@ async def test_metrics_activity_and_report_with_20_busy_clients_and_300m(primary
     clients = [await primary.connect() for _ in range(20)]
     with cgroups.temporary("cpu") as group:
         (group / ("cpu.max" if cgroups.is_v2() else "cpu.cfs_quota_us")).write_text("30000")
-        for pid in (primary.server.postmaster(), *primary.children("postgres")):
-            limit_process(group, pid, 19)
+        limit_process(group, primary.server.postmaster(), 19)
+        for pid in primary.children("postgres"):
+            with suppress(ProcessLookupError):  # the monitor's connections to each database are brief
+                limit_process(group, pid, 19)
         limit_process(group, monitor.process.pid, NICE)
         load = asyncio.gather(*(client.execute(BUSY) for client in clients), return_exceptions=True)
         await asyncio.sleep(2)
