@@ -311,8 +311,12 @@ class Instance:
 
     async def position(self) -> WalPosition:
         """Return the end of this member's WAL, for elections. Raises Unavailable."""
-        with self.intentional_stop():  # removing an abandoned timeline restarts the standby
-            return await self.server.following.vote_position()
+        try:
+            with self.intentional_stop():  # removing an abandoned timeline restarts the standby without an upstream
+                return await self.server.following.vote_position()
+        finally:
+            if self.server.following.has_no_upstream:
+                self.standby.following = None
 
     # --- heartbeat --------------------------------------------------------------------------------------------
 

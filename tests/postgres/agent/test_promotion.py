@@ -161,6 +161,30 @@ async def test_standby_leaves_abandoned_branch_for_another_timeline(box: Box) ->
     assert (await three.server.following.vote_position()).timeline == 3
 
 
+async def test_history_is_kept_if_its_wal_arrives_after_the_position_was_read(box: Box) -> None:
+    """C streams from B while B is promoted, so it gets B's history file first and B's WAL a moment later."""
+    one = await box.primary()
+    two = await box.standby(2, one)
+    three = await box.standby(3, one)
+    await two.server.slots.ensure_slots({three.slot: None})
+    await one.server.quorum.confirm_flushed(await one.server.quorum.write_record(), [two.name, three.name], 2)
+    earlier_end = await _cut_stream_for_vote(three)
+    one.kill()
+    await _cut_stream_for_vote(two)
+    await three.server.following.attach(three.upstream(two))
+    await wait_streaming(two, three)
+    await two.server.promotion.promote(2)
+    lsn = await two.server.quorum.write_record()
+    await two.server.quorum.confirm_flushed(lsn, [three.name], 1)
+    postmaster = three.server.postmaster()
+
+    await three.server.following.drop_abandoned_timelines(earlier_end, (), 10)
+
+    assert _history_timelines(three) == {2}
+    assert three.server.postmaster() == postmaster
+    assert await three.server.following.vote_position() >= WalPosition(2, lsn)
+
+
 async def test_attached_standby_votes_with_old_timeline_until_past_the_fork(box: Box) -> None:
     """It learns the new timeline at once. Voting with that would let it beat members that have more WAL (I4)."""
     one = await box.primary(parameters={"max_connections": "50"})

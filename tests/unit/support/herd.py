@@ -119,6 +119,10 @@ class Postgres(FakeServer):
     async def cut_stream(self) -> None:
         self.cut = True
 
+    @property
+    def has_no_upstream(self) -> bool:
+        return self.cut
+
     async def end_client_sessions(self) -> None:
         self.readers = False
 

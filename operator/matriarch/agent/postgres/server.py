@@ -66,7 +66,7 @@ class Server:
         self.restored = RestoredData(self.handle, self.datadir)
         self.logical = LogicalSlots(self.handle, self.datadir)
         self.lifecycle = Lifecycle(self.handle, self.datadir, self.logical)
-        self.following = Following(self.handle, self.lifecycle)
+        self.following = Following(self.handle, self.datadir, self.lifecycle)
         self.promotion = Promoter(self.handle, self.following, self.lifecycle)
         self.queries = StatusQueries(self.handle, self.following)
         self.quorum = Quorum(self.handle, self.queries)

@@ -16,6 +16,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from matriarch.agent.postgres import files, processes, wal_files
+from matriarch.agent.postgres.datadir import DataDirectory
 from matriarch.agent.postgres.handle import DISK_TIMEOUT, ServerHandle
 from matriarch.agent.postgres.lifecycle import Lifecycle
 from matriarch.agent.postgres.session import AGENT_APPLICATION
@@ -68,8 +69,9 @@ class _Position:
 class Following:
     """Change a standby's upstream, and find the end of its WAL."""
 
-    def __init__(self, handle: ServerHandle, lifecycle: Lifecycle) -> None:
+    def __init__(self, handle: ServerHandle, datadir: DataDirectory, lifecycle: Lifecycle) -> None:
         self._handle = handle
+        self._datadir = datadir
         self._lifecycle = lifecycle
 
     async def attach(self, upstream: Upstream, *, line: Sequence[Switch] = (), timeout: float = 30.0) -> None:
@@ -132,8 +134,8 @@ class Following:
         """Return the end of this instance's WAL, whether received or replayed, on its canonical timeline.
 
         After a start without an upstream PostgreSQL reports no received LSN, so this waits until all local WAL has been
-        replayed. Call it after `cut_stream()`: if a timeline has a history file here but no WAL, the file is removed
-        and the standby restarts.
+        replayed. A vote must call `cut_stream()` first. If a timeline has a history file here but no WAL, the file is
+        removed and the standby restarts without an upstream.
 
         Raise Unavailable if the position is not known in time, for example because the standby is not yet consistent.
         """
@@ -234,18 +236,38 @@ class Following:
         )
 
     async def drop_abandoned_timelines(self, here: WalPosition, line: Sequence[Switch], timeout: float) -> bool:
-        """Remove history files that belong neither to the local WAL nor to `line`. Return whether there were any.
+        """Remove history files that belong neither to the local WAL, which ends at `here`, nor to `line`.
+
+        Return True if there were any. The standby then has no upstream, and its WAL may end later than `here`.
 
         Removing them restarts the standby. PostgreSQL may already have chosen such a timeline as its recovery target,
-        and only a restart resets that. `here` must be the end of all local WAL.
+        and only a restart resets that.
         """
-        dead = dead_branches(await files.in_thread(DISK_TIMEOUT, wal_files.histories, self._handle.pg_wal), here, line)
-        if not dead:
+        if not await self._abandoned_timelines(here, line):
             return False
+        # A timeline's WAL arrives just after its history file, and the standby then cannot start without that file.
+        await self.cut_stream()
+        async with files.ends_within(timeout, "the local WAL was not replayed"):
+            end = await self.wait_for_end_of_wal()
+        if not (dead := await self._abandoned_timelines(end, line)):
+            return True
         log.info("timelines %s are abandoned; restarting without their history files", ", ".join(map(str, dead)))
         if not await self._lifecycle.stop("fast", timeout):
             msg = "PostgreSQL did not stop, and it may still follow an abandoned timeline"
             raise Unavailable(msg)
+        # A `restore_command` that was still running may have delivered one more segment.
+        control = await self._datadir.control_data()
+        assert control is not None
+        dead = tuple(timeline for timeline in dead if timeline > control.minimum_recovery_timeline)
         await files.in_thread(DISK_TIMEOUT, wal_files.remove_histories, self._handle.pg_wal, dead)
         await self._lifecycle.start_standby(None, line=line, timeout=timeout)
         return True
+
+    async def _abandoned_timelines(self, end: WalPosition, line: Sequence[Switch]) -> tuple[int, ...]:
+        return dead_branches(await files.in_thread(DISK_TIMEOUT, wal_files.histories, self._handle.pg_wal), end, line)
+
+    @property
+    def has_no_upstream(self) -> bool:
+        """Whether the standby is known to get WAL from neither a server nor an archive."""
+        stream = self._handle.stream
+        return stream is not None and not stream.primary_conninfo and not stream.restore_command

@@ -112,8 +112,9 @@ class Promoter:
     async def _reserve_timeline(self, claim: int, timeout: float) -> None:
         """Make PostgreSQL choose `claim` as its next timeline. A switchover target keeps streaming meanwhile."""
         end = await self._following.wait_for_end_of_wal()
+        if await self._following.drop_abandoned_timelines(end, (), timeout):
+            end = await self._following.wait_for_end_of_wal()
         if claim <= end.timeline:
             msg = f"timeline {claim} cannot follow the local WAL's timeline {end.timeline}; claim a higher one"
             raise Refused(msg, reason="TimelineTaken")
-        await self._following.drop_abandoned_timelines(end, (), timeout)
         await files.in_thread(DISK_TIMEOUT, wal_files.write_tombstones, self._handle.pg_wal, end.timeline, claim)
