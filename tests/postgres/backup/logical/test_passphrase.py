@@ -56,8 +56,12 @@ def test_backups_archive_rotation_and_bundle(
     run_decryptor("verify", key, store, fails=True)
     matriarch(OLD, "keys", "rotate", "--store", store, "--new-key", key)
     matriarch(NEW, "verify", "--store", store)
-    matriarch(NEW, "restore", "--store", store, "--to", target.url())
+    (logical_backup,) = (body["name"] for body in bodies if not body.get("physical"))
+    matriarch(NEW, "restore", "--store", store, "--to", target.url(), "--backup", logical_backup)
     assert target.sql("SELECT count(*) FROM t", database="app") == [(100,)]
+    target.sql("DROP DATABASE app")
+    matriarch(NEW, "restore", "--store", store, "--to", target.url())  # The archive is newer than the logical backup.
+    assert target.sql("SELECT count(*) FROM t", database="app") == [(101,)]
 
     monkeypatch.setenv("MATRIARCH_PASSPHRASE", "for the bundle only")
     matriarch(NEW, "keys", "bundle", tmp_path / "bundle", "--store", store)
