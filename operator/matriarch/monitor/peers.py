@@ -38,7 +38,7 @@ class PeerHistory:
                 await self._copy_from(peer, address)
             except (OSError, EOFError, ValueError, KeyError) as error:
                 if peer not in self._unreachable:
-                    log.info("cannot copy the history of %s for now: %r", peer, error)
+                    log.info("cannot copy the history of %s for now: %s: %s", peer, type(error).__name__, error)
                 self._unreachable.add(peer)
             else:
                 self._unreachable.discard(peer)

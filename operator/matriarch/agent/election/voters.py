@@ -166,7 +166,8 @@ class Voters:
     async def _apply_change(self, lease: LeaseState, change: VoterChange) -> None:
         """Run the steps of `change` in order. Every intermediate state is safe, and the next round completes it."""
         instance = self.instance
-        log.info("voters: %s (%s): %s, k %d", change.kind, change.why, [str(v) for v in change.voters], change.k)
+        voters = ", ".join(map(str, change.voters)) or "none"
+        log.info("voters: %s (%s): %s, k %d", change.kind, change.why, voters, change.k)
         async with contextlib.AsyncExitStack() as after:
             await after.enter_async_context(instance.control)
             if instance.lease is None or without_renewal_fields(instance.lease) != without_renewal_fields(lease):

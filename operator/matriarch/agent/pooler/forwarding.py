@@ -28,6 +28,12 @@ from matriarch.postgres.sql import quote
 
 log = logging.getLogger(__name__)
 
+_DESTINATIONS: dict[Destination, str] = {
+    "local": "this cluster",
+    "relay": "the import's source",
+    "default": "this cluster, because its import has ended",
+}
+
 POLL_INTERVAL = 0.5  # seconds
 MIN_TIMEOUT, MAX_TIMEOUT = 2.0, 15.0
 """Bounds in seconds for a query of the primary. Between them, it may take twice as long as the previous one."""
@@ -95,7 +101,8 @@ class Forwarding:
                 desired[route.database] = "relay" if await self._is_closed(route.database) else "local"
             if desired != self._entries:
                 await self._load(desired)
-                log.info("routes of imported databases: %s", desired)
+                for database, destination in desired.items():
+                    log.info("the imported database %s is routed to %s", database, _DESTINATIONS[destination])
             if route is None:
                 self._close_session()
                 await self._relay.stop()

@@ -193,6 +193,11 @@ class RewindResult:
     needless: bool = False
     reason: str = ""
 
+    def __str__(self) -> str:
+        if self.done:
+            return "not needed" if self.needless else "done"
+        return f"failed, so a re-clone is needed: {self.reason}" if self.unusable else f"failed: {self.reason}"
+
 
 @dataclass(frozen=True, slots=True)
 class CloneProgress:

@@ -7,6 +7,7 @@ as direct clients. Each pooler resumes by itself as soon as a primary accepts wr
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 from typing import TYPE_CHECKING, Any
 
@@ -63,6 +64,6 @@ async def _notify_pooler(
         ):
             response = await answer.json(content_type=None)
             if answer.status != 200 or response.get("paused") is False:
-                log.warning("pooler %s, %s: %s", address, what, response)
+                log.warning("pooler %s, %s: %s", address, what, json.dumps(response))
     except (TimeoutError, OSError, ValueError, AttributeError, aiohttp.ClientError) as e:
         log.warning("pooler %s, %s: %s", address, what, connection_error_text(e))

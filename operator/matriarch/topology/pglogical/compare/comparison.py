@@ -7,11 +7,13 @@ row and delete it, and its copy then looks unchanged.
 
 from __future__ import annotations
 
+import json
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Literal
 
+from matriarch.common.documents import to_document
 from matriarch.jobs.comparison_spec import MAX_FINDINGS, Comparison, Finding
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.compare import rows
@@ -66,7 +68,7 @@ async def compare(sessions: Mapping[str, Connection]) -> Comparison:
                 if count
             ]
     for finding in findings:
-        log.warning("%s", finding)
+        log.warning("the writers differ: %s", json.dumps(to_document(finding)))
     return Comparison(
         tables=len(tables) + len(unlike),
         divergent_tables=divergent_tables,
