@@ -7,11 +7,11 @@ from unittest.mock import AsyncMock
 import asyncpg
 import pytest
 
-from matriarch.cli.serve.overview import overview
-from matriarch.cli.serve.postgresql import PostgresDatabase
+from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.serve.server import local_backend
+from matriarch.cli.serve.settings import read_settings
 from matriarch.online_import import guard
 from matriarch.online_import.model import BUSY, DIFFERS, NO_ROLLBACK, OPEN_TRANSACTIONS, Phase
-from matriarch.sql.server import Server
 from tests.postgres.online_import.servers import Load, refusal_reason
 
 
@@ -132,15 +132,19 @@ async def test_a_promised_rollback_is_not_dropped_silently(pair):
     assert await pair.source.is_writable()
 
 
-async def test_the_status_of_a_project_reports_the_closed_side(pair):
-    async def health(side, user=None):
-        database = PostgresDatabase(Server.from_url(side.url(user)))
-        backups = {"healthy": True, "message": "", "conditions": [{"reason": "Fresh"}], "lastSuccess": None}
-        return overview("shop", database, await database.probe(), backups)["summary"]["health"]
+async def test_the_status_of_a_project_reports_the_closed_side(pair, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    async def is_reported(side, user=None):
+        monkeypatch.setenv("DATABASE_URL", side.url(user))
+        async with local_backend(read_settings(ServeOptions()), samples=False) as backend:
+            state = await backend.health.read(may_be_stale=False)
+        assert state.probe is not None
+        return "ClosedByImport" in {problem.reason for problem in state.assessment.problems}
 
     await pair.importer().start()
-    assert [await health(pair.source), await health(pair.target)] == ["healthy", "degraded"]
+    assert [await is_reported(pair.source), await is_reported(pair.target)] == [False, True]
     await pair.importer().cutover()
     await pair.importer().finish()
-    assert [await health(pair.source), await health(pair.target)] == ["degraded", "healthy"]
-    assert await health(pair.source, "web") == "degraded"
+    assert [await is_reported(pair.source), await is_reported(pair.target)] == [True, False]
+    assert await is_reported(pair.source, "web")
