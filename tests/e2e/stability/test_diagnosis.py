@@ -137,7 +137,8 @@ def test_diagnosis_while_clients_use_up_the_cpu_limit(kubectl, namespace):
     shell.run("sh", "-c", f"for _ in $(seq 20); do {client} >/dev/null 2>&1 & done")
     wait("20 busy clients", lambda: len(shell.processes("] DO")) == 20 or None, timeout=120)
     for _ in range(3):
-        assert len(json_output(cluster, "activity")["statements"]) >= 20
+        activity = json_output(cluster, "activity")
+        assert len(activity["statements"]) >= 20, f"{activity}\n{cluster.describe()}"
         metrics = scrape(cluster, "busy-1")
         assert metrics.value("pg_up") == 1
         assert metrics.value("pg_settings_max_connections") == 100
