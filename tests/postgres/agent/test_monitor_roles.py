@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import asyncpg
 import pytest
 
 from matriarch.agent.postgres.monitor_roles import create_monitor_roles, grant_monitor_privileges
 from matriarch.postgres.monitoring import INSIGHTS_ROLE, MONITOR_ROLE
+from tests.postgres.pgbox import eventually
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -45,3 +48,17 @@ async def test_the_monitor_reads_statistics_and_only_the_insights_role_reads_the
     for role, statement in refused:
         with pytest.raises(asyncpg.InsufficientPrivilegeError):
             await run_as(primary, role, "app", statement)
+
+
+async def test_the_monitor_cannot_log_in_before_it_may_see_all_sessions(box):
+    """Without pg_monitor, it would report a busy server as idle."""
+    primary = await box.primary(parameters={"shared_preload_libraries": "pg_stat_statements"})
+    blocker = await primary.connect()
+    await blocker.execute("BEGIN; LOCK pg_auth_members IN SHARE MODE")
+    creation = asyncio.create_task(create_monitor_roles(primary.server.handle.sessions))
+    await eventually(lambda: primary.children(" waiting"), "the grant waits")
+    existed = await primary.value("SELECT to_regrole($1) IS NOT NULL", MONITOR_ROLE)
+    await blocker.close()
+    await creation
+    assert not existed
+    assert await run_as(primary, MONITOR_ROLE, "postgres", "SELECT pg_has_role('pg_monitor', 'USAGE')")

@@ -12,7 +12,6 @@ _ROLE_SETTINGS = {
 }
 
 _SET_UP = (
-    f"GRANT pg_monitor, pg_use_reserved_connections TO {MONITOR_ROLE}",
     f"CREATE SCHEMA IF NOT EXISTS {MONITOR_SCHEMA}",
     f"CREATE EXTENSION IF NOT EXISTS pg_stat_statements SCHEMA {MONITOR_SCHEMA}",
 )
@@ -34,14 +33,17 @@ SELECT format('GRANT %I TO {INSIGHTS_ROLE} WITH INHERIT TRUE, SET FALSE', rolnam
 async def create_monitor_roles(sessions: Sessions, *, timeout: float = 30.0) -> None:
     """Create both roles and install pg_stat_statements in the database `postgres`. Raises Unavailable."""
     async with sessions.new("create the monitor's roles", timeout) as session:
-        for role in (MONITOR_ROLE, INSIGHTS_ROLE):
-            exists = await session.fetchval("SELECT true FROM pg_roles WHERE rolname = $1", role)
-            await session.execute(
-                f"{'ALTER' if exists else 'CREATE'} ROLE {role} WITH LOGIN NOSUPERUSER NOCREATEDB NOCREATEROLE "
-                "NOREPLICATION NOBYPASSRLS PASSWORD NULL"
-            )
-            for name, value in _ROLE_SETTINGS.items():
-                await session.execute(f"ALTER ROLE {role} SET {name} = {value}")
+        # A monitor that logged in before it had pg_monitor would report a busy server as idle.
+        async with session.transaction():
+            for role in (MONITOR_ROLE, INSIGHTS_ROLE):
+                exists = await session.fetchval("SELECT true FROM pg_roles WHERE rolname = $1", role)
+                await session.execute(
+                    f"{'ALTER' if exists else 'CREATE'} ROLE {role} WITH LOGIN NOSUPERUSER NOCREATEDB NOCREATEROLE "
+                    "NOREPLICATION NOBYPASSRLS PASSWORD NULL"
+                )
+                for name, value in _ROLE_SETTINGS.items():
+                    await session.execute(f"ALTER ROLE {role} SET {name} = {value}")
+            await session.execute(f"GRANT pg_monitor, pg_use_reserved_connections TO {MONITOR_ROLE}")
         for statement in _SET_UP:
             await session.execute(statement)
 
