@@ -54,9 +54,9 @@ async def test_the_monitor_cannot_log_in_before_it_may_see_all_sessions(box):
     """Without pg_monitor, it would report a busy server as idle."""
     primary = await box.primary(parameters={"shared_preload_libraries": "pg_stat_statements"})
     blocker = await primary.connect()
-    await blocker.execute("BEGIN; LOCK pg_auth_members IN SHARE MODE")
+    await blocker.execute("BEGIN; GRANT pg_monitor TO app")  # locks the granted role
     creation = asyncio.create_task(create_monitor_roles(primary.server.handle.sessions))
-    await eventually(lambda: primary.children(" waiting"), "the grant waits")
+    await eventually(lambda: primary.children("GRANT ROLE waiting"), "the grant waits")
     existed = await primary.value("SELECT to_regrole($1) IS NOT NULL", MONITOR_ROLE)
     await blocker.close()
     await creation
