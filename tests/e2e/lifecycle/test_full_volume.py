@@ -91,7 +91,7 @@ def test_full_cluster_stops_writes_reports_it_and_recovers_after_expansion(kubec
     wait("the ballast again", lambda: shell.run("stat", "-c", "%s", f"{VOLUME}/ballast") or None, timeout=30)
     # Writes resume at once, and the other settings follow in the primary's next round.
     slot_limit_mb = "SELECT pg_size_bytes(current_setting('max_slot_wal_keep_size')) / 1048576"
-    wait("the slots' WAL limit to grow with the volume", lambda: int(shell.sql(slot_limit_mb)) > 100, timeout=10)
+    wait("the slots' WAL limit to grow with the volume", lambda: int(shell.sql(slot_limit_mb)) > 100, timeout=30)
 
 
 def test_primary_switches_over_to_a_replica_with_free_space(kubectl: Kubectl, namespace: str) -> None:

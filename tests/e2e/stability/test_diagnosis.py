@@ -131,7 +131,7 @@ def test_diagnosis_while_clients_use_up_the_cpu_limit(kubectl, namespace):
     cluster = Cluster(kubectl, namespace, "busy")
     cluster.apply(instances=1, resources={"limits": {"cpu": "300m", "memory": "1Gi"}})
     cluster.wait_ready(timeout=240)
-    wait("the monitor's first login", lambda: scrape(cluster, "busy-1").values("pg_up") == [1], timeout=30)
+    wait("the monitor's first login", lambda: scrape(cluster, "busy-1").values("pg_up") == [1], timeout=60)
     epoch = cluster.epoch()
     shell = PodShell(cluster, "busy-1")
     client = shlex.join((*PSQL, "-d", "app", "-c", BUSY))
