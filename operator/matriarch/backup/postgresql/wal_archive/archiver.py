@@ -62,6 +62,7 @@ NEXT_TIMELINE_TIMEOUT = 300.0
 CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of the store's conditional writes.
 COMPARE_INTERVAL = 30.0  # Seconds between comparisons of pg_wal with the store.
 POLL_INTERVAL = 2.0  # Seconds between polls. A push triggers a poll immediately.
+UNSETTLED_POLL_INTERVAL = 0.2  # The same while files are left alone. No push announces the files that follow them.
 IDLE_AFTER = 36.0  # Seconds between idle records. The agent closes the segment if none is stored within 45 s.
 RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
 
@@ -219,11 +220,13 @@ class Archiver:
                 self._state.store = self._state.store.longer(time.monotonic())
             except OSError as error:
                 self._fail(Unavailable(f"pg_wal cannot be read: {error}"))
+            is_waiting = bool(self._unsettled_files())
             try:
-                async with asyncio.timeout(POLL_INTERVAL):
+                async with asyncio.timeout(UNSETTLED_POLL_INTERVAL if is_waiting else POLL_INTERVAL):
                     await self._wake.wait()
             except TimeoutError:
-                await self._release_memory()
+                if not is_waiting:
+                    await self._release_memory()
 
     async def _release_memory(self) -> None:
         if self._state.running:
@@ -351,10 +354,13 @@ class Archiver:
     def _snapshot(self) -> ArchiverState:
         state = self._state
         ready = (*state.ready, *(n for n in state.extra if n not in state.ready))
-        unsettled: set[str] = set()
-        if self._has_followed:
-            unsettled = plan.unsettled_files(state.ready, followed_until=self._followed_until, now=time.time())
+        unsettled = self._unsettled_files()
         return ArchiverState(ready, state.stored, state.running, state.histories, state.pauses, state.store, unsettled)
+
+    def _unsettled_files(self) -> set[str]:
+        if not self._has_followed:
+            return set()
+        return plan.unsettled_files(self._state.ready, followed_until=self._followed_until, now=time.time())
 
     async def _rescan(self) -> None:
         """List the ready files again, unless the last listing is recent and still has enough work."""

@@ -6,7 +6,7 @@ when PostgreSQL asks for it. There are five rules:
 - History files come first, and the segments of a later timeline wait for that timeline's history.
 - A refused file does not block the others. They are stored, and PostgreSQL, which asks in order, sees the refusal.
 - After a store failure, the archiver backs off for a growing interval, and then tries with a single file.
-- A replica, and an instance that has just been promoted, leave a new file alone for `SETTLE` seconds.
+- A replica, and an instance that has just been promoted, leave their newest files alone for `SETTLE` seconds.
 - At most `parallel` files are in memory at any time.
 """
 
@@ -28,6 +28,8 @@ SETTLE = 2.0
 """A change of primary completes a segment on every instance. Reading it at once would take the CPU from PostgreSQL,
 which has a lower priority, while clients wait. Otherwise the primary has rarely uploaded the file by then.
 """
+MAX_UNSETTLED_SEGMENTS = 2
+"""A change of primary completes no more. Further ones come from a bulk load, and waiting would fill the volume."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +65,10 @@ def unsettled_files(ready: Mapping[WalName, float], *, followed_until: float, no
 
     `ready` has the time at which each became ready. All times are Unix times, and the clock may have been set back.
     """
-    return {name.text for name, since in ready.items() if abs(now - since) < SETTLE and since < followed_until + SETTLE}
+    new = [name for name, since in ready.items() if abs(now - since) < SETTLE and since < followed_until + SETTLE]
+    segments = sorted(name.text for name in new if name.kind == "segment")
+    others = [name.text for name in new if name.kind != "segment"]
+    return {*others, *segments[-MAX_UNSETTLED_SEGMENTS:]}
 
 
 def next_files(state: ArchiverState, *, parallel: int, now: float) -> tuple[WalName, ...]:

@@ -321,6 +321,28 @@ async def test_a_replica_keeps_what_the_primary_has_not_stored(tmp_path: Path) -
     assert wal_repository(store).get(unarchived) is not None
 
 
+async def test_a_replica_releases_the_segments_of_a_bulk_load_without_delay(tmp_path, monkeypatch) -> None:
+    """At 100 MiB/s, every second of delay costs the replica that much more space than the primary."""
+    monkeypatch.setattr(module, "POLL_INTERVAL", 600.0)
+    monkeypatch.setattr(module.plan, "SETTLE", 600.0)
+    data = DataFolder(tmp_path / "d")
+    store = MemoryStore()
+
+    def archived_by_primary(number):
+        name = data.finish(1, number)
+        wal_repository(store).put(name, (data.wal / name.text).read_bytes())
+        return name
+
+    first = archived_by_primary(1)
+    async with running(data, store, leads=False) as archiver:
+        pushed = asyncio.create_task(push(archiver, data, first))
+        archived_by_primary(2)
+        await asyncio.sleep(0.3)
+        assert not pushed.done(), "a change of primary can complete two segments"
+        archived_by_primary(3)
+        assert await pushed == "ok"
+
+
 async def test_replica_uploads_file_that_primary_never_stores(tmp_path: Path) -> None:
     """The primary may be a newer clone that never had the file, so the replica would keep it forever."""
     data = DataFolder(tmp_path / "d")
