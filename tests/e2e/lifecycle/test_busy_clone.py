@@ -46,7 +46,8 @@ def test_clone_outlasts_the_slot_limit_and_takes_over(kubectl, namespace, operat
 
     cluster.wait_ready(timeout=180)
     assert event_messages(cluster, "ReplicaCopied") == []
-    assert "pgdata.spool" not in replica.run("ls", VOLUME)
+    # The replica streams as soon as the slot is free. The agent meanwhile syncs the last segments, and then cleans up.
+    wait("the spool's removal", lambda: "pgdata.spool" not in replica.run("ls", VOLUME) or None, timeout=30)
     cluster.hand_over(replica.instance)
     cluster.wait_primary(replica.instance)
     cluster.wait_ready()
