@@ -72,7 +72,7 @@ class Ballast:
         self.ballast.unlink(missing_ok=True)
 
     def reclaim_preallocation(self) -> None:
-        """Make XFS free the space that it has set aside behind growing files. Call it only on a full volume.
+        """Make XFS free the space that it has set aside behind growing files. Call it only on a nearly full volume.
 
         XFS reports that space as used, and frees it after five minutes or when a request does not fit. Other file
         systems would fill up with a part of such a request.

@@ -45,7 +45,8 @@ class DiskSpaceMonitor:
         self._events = events
         self._handed_over_at = 0
         self._asked_primary_at = 0
-        self._stopped_since = 0  # when writes were stopped, or 0; all three times are from `boottime`
+        self._released_for_load_at = 0
+        self._stopped_since = 0  # when writes were stopped, or 0; all four times are from `boottime`
         self._has_agent_reserve = False
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="volume")
         self._last_disk_call: asyncio.Future[Any] | None = None
@@ -70,21 +71,20 @@ class DiskSpaceMonitor:
             self._reserve.is_read_only
         )
         now = await self._disk(self._measure, before)
-        if now.state == "full" and not instance.is_holder:
-            # A full standby stops streaming, so it would never make the write that frees this space.
-            await self._disk(self._reserve.reclaim_preallocation)
+        if not instance.is_holder and rules.is_running_out(before, now):
+            await self._make_space_for_replay(now, is_filling=now.used_bytes > before.used_bytes)
             now = await self._disk(self._measure, before)
 
         # Release the ballast in an emergency, and restore the reserves once there is space.
         ended = instance.server.postmaster() is None and any(
             boottime() - end < ENDED_WITHIN for end, _ in instance.postgres.crashes
         )
-        is_last_resort = rules.should_release_ballast(now, ended=ended, leads=instance.is_holder)
-        if is_last_resort or await self._standby_needs_ballast(now):
-            await self._disk(self._reserve.release)
-            log.warning("the volume is full: released its ballast of %d MiB", now.ballast_bytes >> 20)
+        released_for = (boottime() - self._released_for_load_at) / SECOND
+        is_under_load = not instance.is_holder and rules.load_may_continue(now, released_for)
+        if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder):
+            await self._release_ballast(now)
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
-        elif rules.should_recreate_ballast(now):
+        elif rules.should_recreate_ballast(now) and not is_under_load:
             with contextlib.suppress(OSError):
                 await self._disk(self._reserve.make, now.desired_ballast, timeout=120.0)
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
@@ -115,13 +115,24 @@ class DiskSpaceMonitor:
             log.info("cannot force a restartpoint: %s", e)
         await asyncio.sleep(RESTARTPOINT_PAUSE)
 
-    async def _standby_needs_ballast(self, space: Space) -> bool:
-        """Return whether this is a full standby whose primary has stopped writes or will soon."""
+    async def _make_space_for_replay(self, space: Space, *, is_filling: bool) -> None:
+        """Free what a standby can. The ballast comes first, because the file system may take long to respond."""
+        if space.ballast_bytes and await self._is_primary_nearly_full(ask_at_once=is_filling):
+            await self._release_ballast(space)
+            self._released_for_load_at = boottime()
+        # A full standby stops streaming, so it would never make the write that frees this space.
+        await self._disk(self._reserve.reclaim_preallocation)
+
+    async def _release_ballast(self, space: Space) -> None:
+        await self._disk(self._reserve.release)
+        log.warning("the volume is full: released its ballast of %d MiB", space.ballast_bytes >> 20)
+
+    async def _is_primary_nearly_full(self, *, ask_at_once: bool) -> bool:
+        """Return whether the primary has stopped writes or will soon."""
         instance = self._instance
         holder = instance.lease.holder if instance.lease is not None else None
-        if holder is None or instance.is_holder or boottime() - self._asked_primary_at < PRIMARY_POLL_INTERVAL:
-            return False
-        if space.state != "full" or not space.ballast_bytes:
+        is_due = ask_at_once or boottime() - self._asked_primary_at >= PRIMARY_POLL_INTERVAL
+        if holder is None or not is_due:
             return False
         primary = await self._space_of(holder.instance)
         self._asked_primary_at = boottime()
@@ -181,11 +192,9 @@ class DiskSpaceMonitor:
             or boottime() - self._handed_over_at < HAND_OVER_INTERVAL
         ):
             return
-        if await self._recovers_by_itself():
-            return
         spaces = await asyncio.gather(*(self._space_of(v.instance) for v in lease.voters))
         to = rules.successor(dict(zip((v.instance for v in lease.voters), spaces, strict=True)))
-        if to is None:
+        if to is None or await self._recovers_by_itself() or await self._recovers_after_checkpoint():
             return
         self._handed_over_at = boottime()
         try:
@@ -209,11 +218,26 @@ class DiskSpaceMonitor:
         now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.measure))
         return rules.recovers_by_itself(now, temporary, (boottime() - self._stopped_since) / SECOND)
 
+    async def _recovers_after_checkpoint(self) -> bool:
+        """Free old WAL and preallocated space, and return whether writes can resume.
+
+        After a bulk load, these alone can make the volume look fuller than an equal replica's. XFS keeps the
+        preallocation of a file that is not synced. A switchover would begin with the same checkpoint.
+        """
+        try:
+            await self._instance.server.quorum.checkpoint(timeout=demotion.CHECKPOINT_WAIT)
+        except MatriarchError as e:
+            log.info("cannot free space with a checkpoint: %s", e)
+        await self._disk(self._reserve.reclaim_preallocation)
+        now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.measure))
+        return not now.writes_stopped
+
     async def _space_of(self, other: str) -> Space | None:
         try:
             disk = (await self._instance.peers.get(other, "/v1/status", timeout=2.0)).get("disk") or {}
             stopped = bool(disk.get("writes_stopped"))
-            return Space(int(disk["total_bytes"]), int(disk["free_bytes"]), writes_stopped=stopped)
+            ballast = int(disk.get("ballast_bytes", 0))
+            return Space(int(disk["total_bytes"]), int(disk["free_bytes"]), ballast, writes_stopped=stopped)
         except (Unavailable, Refused, KeyError, ValueError):
             return None
 

@@ -23,6 +23,9 @@ MAX_FILL_RATE = 4 * GB
 STARTUP_RESERVE_BYTES = 2 * SEGMENT_SIZE
 """The free space that a start of PostgreSQL and its checkpoint need."""
 
+LOAD_GRACE = 30.0
+"""Seconds for which a standby that is short of space does not recreate a ballast that it released for a bulk load."""
+
 State = Literal["ok", "low", "full"]
 
 
@@ -138,8 +141,14 @@ def should_release_ballast(space: Space, *, ended: bool, leads: bool) -> bool:
     return space.state == "full" and (ended or (leads and space.free_bytes < SEGMENT_SIZE))
 
 
+def is_running_out(before: Space, now: Space) -> bool:
+    """Return whether the volume is full, or is low and would be full by the next poll at the rate since the last."""
+    growth = max(0, now.used_bytes - before.used_bytes) if before.total_bytes else 0
+    return now.state != "ok" and now.free_bytes - growth < full_below(now.total_bytes)
+
+
 def standby_needs_ballast(primary: Space) -> bool:
-    """Return whether a standby with a full volume should release its ballast, given the primary's volume.
+    """Return whether a standby that is running out of space should release its ballast, given the primary's volume.
 
     A standby removes WAL later than its primary, so it fills first under a bulk load. It crashes if it cannot replay
     what it has received, and it must receive the whole load before it can confirm a DROP. If the primary is far from
@@ -149,9 +158,21 @@ def standby_needs_ballast(primary: Space) -> bool:
     return primary.writes_stopped or primary.free_bytes < nearly_full
 
 
+def load_may_continue(space: Space, released_for: float) -> bool:
+    """Return whether a standby must do without the ballast that it released for a load `released_for` seconds ago.
+
+    Each restartpoint frees WAL for a moment, and the load needs that space again before the next one.
+    """
+    return released_for < LOAD_GRACE and space.free_bytes - space.desired_ballast < _short_below(space.total_bytes)
+
+
 def should_remove_wal_early(space: Space) -> bool:
     """Return whether a standby is so short of space that it should remove old WAL as soon as it can."""
-    return space.total_bytes > 0 and space.free_bytes < min(space.total_bytes // 4, 3 * enough_above(space.total_bytes))
+    return space.total_bytes > 0 and space.free_bytes < _short_below(space.total_bytes)
+
+
+def _short_below(total: int) -> int:
+    return min(total // 4, 3 * enough_above(total))
 
 
 def should_stop_autovacuum(space: Space) -> bool:
@@ -204,10 +225,16 @@ def successor(streaming: Mapping[str, Space | None]) -> str | None:
     """Return the voter that should take over from a primary whose volume is full, or None.
 
     The voter with the largest share of free space is chosen. It needs twice the space at which writes resume, so that a
-    cluster whose volumes fill evenly does not switch over in circles.
+    cluster whose volumes fill evenly does not switch over in circles. A released ballast does not count as free space.
     """
-    fit = {i: s for i, s in streaming.items() if s is not None and s.free_bytes >= 2 * enough_above(s.total_bytes) > 0}
-    return max(sorted(fit), key=lambda i: fit[i].free_bytes / fit[i].total_bytes) if fit else None
+    shares = {}
+    for name, space in streaming.items():
+        if space is None or not space.total_bytes:
+            continue
+        free = space.free_bytes - (0 if space.ballast_bytes else space.desired_ballast)
+        if free >= 2 * enough_above(space.total_bytes):
+            shares[name] = free / space.total_bytes
+    return max(sorted(shares), key=lambda name: shares[name], default=None)
 
 
 def how_to_add_space(*, shared_disk: bool) -> str:

@@ -1,4 +1,4 @@
-"""Whether a volume filled by a query's temporary files causes a switchover."""
+"""Whether a volume that is filled by temporary files or by preallocation causes a switchover."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ class Primary:
     def __init__(self, monkeypatch: pytest.MonkeyPatch, pgdata: Path) -> None:
         self.now = 1000 * SECOND
         self.free = 1
+        self.preallocated = 0
         self.switchover = AsyncMock()
         monkeypatch.setattr(module, "boottime", lambda: self.now)
         monkeypatch.setattr(module.demotion, "check_switchover_target", AsyncMock(return_value=B))
@@ -36,7 +37,8 @@ class Primary:
         self.query = pgdata / "base" / "pgsql_tmp" / "pgsql_tmp41.0.fileset" / "0.0"
         self.query.parent.mkdir(parents=True)
         disk = {"total_bytes": 100 * GB, "free_bytes": 90 * GB}
-        server = FakeServer(postmaster=lambda: 1, paths=SimpleNamespace(pgdata=pgdata))
+        self.checkpoint = AsyncMock()
+        server = FakeServer(postmaster=lambda: 1, paths=SimpleNamespace(pgdata=pgdata), checkpoint=self.checkpoint)
         instance: Any = FakeInstance(
             volume=VolumeState(space=Space()),
             config=None,
@@ -54,9 +56,17 @@ class Primary:
             peers=SimpleNamespace(get=AsyncMock(return_value={"disk": disk})),
         )
         reserve: Any = SimpleNamespace(
-            measure=lambda: (100 * GB, self.free * GB, 0), make=lambda _: None, allocate_agent_reserve=lambda: None
+            measure=lambda: (100 * GB, self.free * GB, 0),
+            make=lambda _: None,
+            allocate_agent_reserve=lambda: None,
+            reclaim_preallocation=self._reclaim_preallocation,
         )
         self.volume = DiskSpaceMonitor(instance, reserve, AsyncMock())
+
+    def _reclaim_preallocation(self) -> None:
+        if self.checkpoint.await_count:  # XFS skips files that are not synced
+            self.free += self.preallocated
+            self.preallocated = 0
 
     def write_temporary_files(self, size: int) -> None:
         with self.query.open("wb") as file:
@@ -75,6 +85,13 @@ def primary(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Primary:
 async def test_full_volume_causes_immediate_switchover(primary: Primary) -> None:
     primary.write_temporary_files(1)  # without these it would be nearly as full
     assert await primary.switched_over()
+
+
+async def test_preallocated_space_causes_no_switchover(primary: Primary) -> None:
+    primary.preallocated = 8
+    assert not await primary.switched_over()
+    assert not await primary.switched_over()
+    assert not primary.volume._instance.volume.space.writes_stopped
 
 
 async def test_short_lived_temporary_files_cause_no_switchover(primary: Primary) -> None:

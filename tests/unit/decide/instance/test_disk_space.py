@@ -117,7 +117,7 @@ def test_unmeasured_volume_triggers_nothing() -> None:
 
 def test_successor_is_the_replica_with_the_most_free_space_if_sufficient() -> None:
     full = update_space(Space(), 300 * MB, 20 * MB, 0)
-    some = update_space(Space(), 300 * MB, 130 * MB, 0)
+    some = update_space(Space(), 300 * MB, 130 * MB, 32 * MB)
     more = update_space(Space(), 1000 * MB, 600 * MB, 0)
     assert disk_space.successor({"orders-2": full, "orders-3": None}) is None
     assert disk_space.successor({"orders-2": some, "orders-3": full}) == "orders-2"
@@ -127,6 +127,11 @@ def test_successor_is_the_replica_with_the_most_free_space_if_sufficient() -> No
     )
     assert disk_space.successor({"orders-2": Space()}) is None
     assert disk_space.successor({}) is None
+
+
+def test_released_ballast_does_not_make_a_replica_the_successor() -> None:
+    assert disk_space.successor({"orders-2": Space(960 * MB, 150 * MB, ballast_bytes=48 * MB)}) == "orders-2"
+    assert disk_space.successor({"orders-2": Space(960 * MB, 150 * MB, ballast_bytes=0)}) is None
 
 
 def test_advice_reports_usage_and_the_fix() -> None:
