@@ -97,13 +97,13 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
     if request.temporary:
         needed = sum(file.size for file in contents.files if not _is_omitted(request, file))
         require_scratch(request.directory.parent, needed)
+    # A successful restore clears a failed check, so it must then compare every digest, as that check did.
+    has_failed = failed_checks.read_failure(request.store, opened.manifest) is not None
     try:
         created = _make_directory(request.directory)
     except OSError as error:
         raise _write_error(request, error) from error
     reads_everything = request.reuse is None and not request.omitted
-    # A successful restore clears a failed check, so it must then compare every digest, as that check did.
-    has_failed = failed_checks.read_failure(request.store, opened.manifest) is not None
     try:
         with failed_checks.recording(request.store, opened.manifest, Depth.READ, is_complete=reads_everything):
             _fill(request, contents, sources, hash_decrypted=has_failed)
