@@ -214,7 +214,8 @@ from matriarch.repository.spec import LocalStore, S3Store, StoreSpec
 from matriarch.repository.stores.factory import open_store
 open_store(StoreSpec(s3=S3Store(bucket="b", endpoint="http://127.0.0.1:1", credentials=""))).client
 open_store(StoreSpec(local=LocalStore(path="/x")))
-print([m for m in sys.modules if m.startswith(("google", "requests", "matriarch.repository.stores.gcs"))])
+loaded = [m for m in sys.modules if m.startswith(("google", "requests", "matriarch.repository.stores.gcs"))]
+print([m for m in loaded if not m.startswith("google_crc32c")])  # a small library, which checks PostgreSQL's own files
 """
     result = subprocess.run(
         [sys.executable, "-c", program],
