@@ -195,6 +195,8 @@ def test_dashboards_and_instance_rules_find_their_data(watched):
     exported = set(prometheus.api("label/__name__/values"))
     # These need a history, which tests/forecasts prepares.
     exported |= {"matriarch_forecast_limit_seconds", "matriarch_forecast_volume_full_seconds"}
+    # This needs a logical slot on a replica, which tests/e2e/stability/test_diagnosis.py leaves on a former primary.
+    exported.add("matriarch_replica_slot_inactive_seconds")
     assert {name for expression in expressions for name in metric_names(expression)} - exported == set()
     assert {title for title, query in queries if not prometheus.query(query)} == {"SQLite files"}
     assert all(prometheus.query(q) for title, q in dashboard_queries(namespace, "notes") if title == "SQLite files")
