@@ -226,10 +226,11 @@ class DiskSpaceMonitor:
         """
         try:
             await self._instance.server.quorum.checkpoint(timeout=demotion.CHECKPOINT_WAIT)
+            await self._disk(self._reserve.reclaim_preallocation)
+            now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.measure))
         except MatriarchError as e:
-            log.info("cannot free space with a checkpoint: %s", e)
-        await self._disk(self._reserve.reclaim_preallocation)
-        now = rules.update_space(self._instance.volume.space, *await self._disk(self._reserve.measure))
+            log.info("cannot free space before the switchover: %s", e)
+            return False
         return not now.writes_stopped
 
     async def _space_of(self, other: str) -> Space | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -13,6 +13,7 @@ from matriarch.agent.clock import SECOND
 from matriarch.agent.state import GateState, PostgresState, PrimaryState, StatusReport, VolumeState
 from matriarch.agent.volume import disk_space as module
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
+from matriarch.common.errors import Unavailable
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
 from matriarch.decide.instance.disk_space import GB, Space
@@ -92,6 +93,11 @@ async def test_preallocated_space_causes_no_switchover(primary: Primary) -> None
     assert not await primary.switched_over()
     assert not await primary.switched_over()
     assert not primary.volume._instance.volume.space.writes_stopped
+
+
+async def test_volume_that_is_too_slow_to_free_space_does_not_prevent_the_switchover(primary: Primary) -> None:
+    primary.volume._reserve.reclaim_preallocation = Mock(side_effect=Unavailable("the volume did not respond"))
+    assert await primary.switched_over()
 
 
 async def test_short_lived_temporary_files_cause_no_switchover(primary: Primary) -> None:
