@@ -109,7 +109,13 @@ def test_an_idle_instance_logs_few_connections(operator, kubectl, namespace):
     cluster = Cluster(kubectl, namespace, "idle")  # the shared one may still be removing the WAL of its failovers
     cluster.apply(parameters={"log_connections": "on", "log_disconnections": "on"})
     cluster.wait_ready(timeout=300)
-    time.sleep(70)
+
+    def has_sampled_indexes(instance):
+        return "user=matriarch_monitor database=app" in kubectl.run("logs", instance, "-n", namespace)
+
+    # The monitor visits every database in its first sample, and then not for 15 minutes. That minute is not counted.
+    wait("the monitors' first samples", lambda: all(map(has_sampled_indexes, cluster.instances())), timeout=60)
+    time.sleep(65)
     for instance in cluster.instances():
         log = kubectl.run("logs", instance, "-n", namespace, "--since=60s")
         print(instance, len(log.splitlines()), "lines")
