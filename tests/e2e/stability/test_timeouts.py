@@ -113,7 +113,7 @@ def test_an_idle_instance_logs_few_connections(operator, kubectl, namespace):
     def has_sampled_indexes(instance):
         return "user=matriarch_monitor database=app" in kubectl.run("logs", instance, "-n", namespace)
 
-    # The monitor visits every database in its first sample, and then not for 15 minutes. That minute is not counted.
+    # The monitor connects to every database at its start and then every 15 minutes. Count lines only after that.
     wait("the monitors' first samples", lambda: all(map(has_sampled_indexes, cluster.instances())), timeout=60)
     time.sleep(65)
     for instance in cluster.instances():
