@@ -1,4 +1,4 @@
-# Tests and publishes a release from a tag such as v0.7.0. CONTRIBUTING.md lists the settings that it needs.
+# Tests and publishes a release from a tag such as v0.8.0. CONTRIBUTING.md lists the settings that it needs.
 # Every week it does the same for the latest release with current packages, as VERSION-YYYYMMDD.
 name: Release
 

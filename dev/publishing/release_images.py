@@ -1,6 +1,6 @@
 """Build, check and push the images of a release, and read their digests from the registry.
 
-    python -m dev.release_images postgres registry.example.com/matriarch/postgres:0.7.0-arm64
+    python -m dev.release_images postgres registry.example.com/matriarch/postgres:0.8.0-arm64
 
 The command pushes one image and prints its pinned name. The release workflow runs it on each architecture, so it
 refuses outdated packages. skopeo does the pushing, because it reads the archives of both Docker and buildah.

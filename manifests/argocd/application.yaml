@@ -12,7 +12,7 @@ spec:
     # The released chart names its own images. Argo CD takes a chart's registry without oci://.
     repoURL: registry.example.com/matriarch/charts
     chart: matriarch
-    targetRevision: 0.7.0
+    targetRevision: 0.8.0
   destination:
     server: https://kubernetes.default.svc
     namespace: matriarch-system

@@ -12,9 +12,9 @@ labels:
       app.kubernetes.io/part-of: matriarch
     includeTemplates: true
   - pairs:
-      app.kubernetes.io/version: 0.7.0
+      app.kubernetes.io/version: 0.8.0
 transformers:
   - cluster-scoped.yaml
 images:
   - name: localhost/matriarch/operator
-    newTag: 0.7.0
+    newTag: 0.8.0

@@ -33,7 +33,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: copy
-              image: registry.example.com/matriarch/cli:0.7.0
+              image: registry.example.com/matriarch/cli:0.8.0
               # Without --yes, the Job fails instead of replacing data that is not an earlier copy.
               args:
                 - copy

@@ -1,3 +1,3 @@
 """Matriarch: a Kubernetes operator for databases."""
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"

@@ -24,7 +24,7 @@ spec:
           env:
             # The image for each PostgreSQL major version.
             - name: MATRIARCH_POSTGRES_IMAGES
-              value: '{"17":"localhost/matriarch/postgres:0.7.0","18":"localhost/matriarch/postgres-18:0.7.0"}'
+              value: '{"17":"localhost/matriarch/postgres:0.8.0","18":"localhost/matriarch/postgres-18:0.8.0"}'
             # An empty value watches all namespaces.
             - name: MATRIARCH_WATCH_NAMESPACE
               value: ""

@@ -9,4 +9,4 @@ configMapGenerator:
   - name: codepal-program
     files: [codepal.py]
 # Name the application's image here. The stand-in runs in Matriarch's PostgreSQL image:
-# images: [{name: codepal, newName: "registry.example.com/matriarch/postgres:0.7.0"}]
+# images: [{name: codepal, newName: "registry.example.com/matriarch/postgres:0.8.0"}]

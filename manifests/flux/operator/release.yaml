@@ -8,7 +8,7 @@ spec:
   interval: 1h
   url: oci://${REGISTRY}/charts/matriarch
   ref:
-    tag: 0.7.0
+    tag: 0.8.0
   layerSelector:
     mediaType: application/vnd.cncf.helm.chart.content.v1.tar+gzip
     operation: copy

@@ -13,7 +13,7 @@ spec:
       terminationGracePeriodSeconds: 1
       containers:
         - name: shop
-          image: ${REGISTRY}/postgres:0.7.0
+          image: ${REGISTRY}/postgres:0.8.0
           command: [sh, -c, 'while true; do psql "$DATABASE_URL" -c "$STATEMENT"; sleep 5; done']
           env:
             - name: DATABASE_URL
