@@ -358,7 +358,7 @@ def test_slow_scans_need_wal_mode(project, monkeypatch):
 def test_local_store_keeps_a_reserve(project, monkeypatch):
     execute(project.database, NOTES)
     project.backup()
-    destination = shipper.Destination(project.store, project.key, project.folder)
+    destination = shipper.Destination(project.store, project.key)
     worker = shipper.Shipper(project.database, lambda: destination, 0.0, shipper.StopFlag())
     usage = shutil.disk_usage(project.folder)._replace(total=100 << 30, free=1 << 29)
     monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)

@@ -16,6 +16,7 @@ from typing import Any, ClassVar, Literal, Self
 from matriarch.common.jsonclass import LEFT_OUT
 
 STORE_FOLDER = "/etc/matriarch/store"
+LOCAL_PATH = "/var/lib/matriarch-backups"  # where a Pod mounts the volume of a `local` store
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -293,9 +293,11 @@ def test_full_volume_error_explains_how_to_free_space(store: LocalDirectory, mon
 
     with monkeypatch.context() as patched:
         patched.setattr("matriarch.repository.stores.local.os.fsync", full)
-        with pytest.raises(Unavailable, match=r"local\.size.*matriarch delete-backup") as refused:
+        with pytest.raises(Unavailable, match="matriarch delete-backup") as refused:
             store.put("a", b"b")
     assert refused.value.reason == Reason.STORE_FULL
+    assert "local.size" not in str(refused.value)  # a field of the Kubernetes resource
+    assert ".part" not in str(refused.value)
 
 
 @pytest.mark.parametrize("options", [(), ("--quick",)])

@@ -1,9 +1,11 @@
-"""Test a `local` store on a completely full volume. Deleting a backup frees space, so it must not need any."""
+"""Test a `local` store on a full volume. Data leaves the reserve free, and deleting a backup needs no space."""
 
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 from pathlib import Path
 
@@ -11,9 +13,10 @@ import pytest
 
 from bench.availability.full_disk import fill
 from dev.host import run, succeeds
+from matriarch.common.disk_reserve import reserve_bytes
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.repository import catalog, expire
+from matriarch.repository import catalog, expire, ownership
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.stored_backups import KEY, add_backup, backup_ids
@@ -74,3 +77,55 @@ def test_deletion_on_full_volume_has_fresh_tombstone_and_can_be_undone(volume: P
         catalog.delete_backup(store, manifest, refuse_deletion)
     assert store.get(manifest.key) == manifest.raw
     assert not list(store.list("tombstones"))
+
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize(
+    ("total", "reserve"),
+    [(20 * MIB, 2 * MIB), (200 * MIB, 20 * MIB), (500 * MIB, 32 * MIB), (2000 * MIB, 100 * MIB), (1 << 40, 1 << 30)],
+)
+def test_reserve_grows_with_the_disk(total: int, reserve: int) -> None:
+    assert reserve_bytes(total) == reserve
+
+
+@pytest.mark.parametrize("writers", [1, 4, 16])
+def test_parallel_uploads_use_all_space_but_the_reserve(volume: Path, writers: int) -> None:
+    store = LocalDirectory(LocalStore(path=str(volume)))
+    disk = shutil.disk_usage(volume)
+    usable = disk.free - reserve_bytes(disk.total)
+
+    def upload_in_parallel(total: int) -> None:
+        uploads = [store.upload(f"logical/{number}", estimate=0) for number in range(writers)]
+        try:
+            with ThreadPoolExecutor(writers) as pool:
+                list(pool.map(lambda upload: upload.write(bytes(total // writers)), uploads))
+        finally:
+            for upload in uploads:
+                upload.abort()
+
+    upload_in_parallel(usable - 20 * MIB)
+    with pytest.raises(Unavailable) as full:
+        upload_in_parallel(usable + 2 * MIB)
+    assert full.value.reason == Reason.STORE_FULL
+
+
+def test_only_records_and_deletions_use_the_reserve(volume: Path) -> None:
+    store = LocalDirectory(LocalStore(path=str(volume), prefix="store"))
+    old = add_backup(store, 2)
+    new = add_backup(store, 1)
+    with (volume / "application").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(volume).free - 5 * MIB)
+
+    with pytest.raises(Unavailable) as backup:
+        add_backup(store, 0)
+    with pytest.raises(Unavailable) as wal:
+        store.put(f"wal/00000001/{1:08}{1:016}.zst", b"a compressed segment", if_absent=True)
+    assert backup.value.reason == wal.value.reason == Reason.STORE_FULL
+    assert not list(store.unfinished())
+
+    store.put(catalog.check_key(new), b"{}")
+    store.put(ownership.OWNER, b"{}", if_absent=True)
+    assert expire.delete(store, [old.body.id], [KEY], allow_last_good=True) == (old.body.id,)
+    assert backup_ids(store) == [new.body.id]

@@ -100,8 +100,7 @@ class PagesWorker:
 
     def _connect(self, store: StoreReader, open_folder: OpenStore) -> Destination:
         folder = asyncio.run(folder_for_backup(store.spec, open_folder, self._settings.url))
-        directory = Path(folder.local.path) if folder.local is not None else None
-        return Destination(open_folder(folder), self._key, directory)
+        return Destination(open_folder(folder), self._key)
 
     async def _provide_bases(self, store: StoreReader, shipper: Shipper) -> None:
         """Take a backup whenever the shipper has none to build on, even without a schedule."""

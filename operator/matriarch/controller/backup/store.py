@@ -14,7 +14,7 @@ from matriarch.api.backup.spec import Backup
 from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, LocalStore
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.store_kinds import BUCKET_KINDS
+from matriarch.common.store_kinds import BUCKET_KINDS, LOCAL_PATH
 from matriarch.decide.backup.store_access import choose_store
 from matriarch.decide.jobs import JobDependency, check_dependencies
 from matriarch.decide.objects import labels_of, without_none
@@ -23,7 +23,6 @@ from matriarch.kube.client import Kube, Object
 from matriarch.repository import spec as repository_spec
 from matriarch.repository.crypto.keys import Kek, PublicKey
 from matriarch.resources import names
-from matriarch.resources.jobs.job import LOCAL_PATH
 from matriarch.resources.store_secrets import KEY, KEY_FILE, SecretFiles, files_of
 
 

@@ -3,6 +3,9 @@
 An object is published by link(2) from a synced temporary file, which is atomic and never replaces another. On file
 systems without hard links, an existence check and a rename are used instead. Only the engine's random names then keep
 two writers apart.
+
+Backups, change sets and WAL leave the disk's reserve free, because the database may be on the same disk. Small records
+may use it: without them, no backup could be completed, marked as damaged or deleted.
 """
 
 from __future__ import annotations
@@ -12,20 +15,26 @@ import errno
 import os
 import secrets
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 
+from matriarch.common.disk_reserve import disk_space
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.folder_owner import make_folder, open_descriptor
+from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
+from matriarch.common.store_kinds import LOCAL_PATH
+from matriarch.common.volume_usage import file_system_type
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.base import Entry, ObjectExists, UnfinishedUpload, is_stray
 
 _PART = ".part"
 _PIECE_BYTES = 1 << 20
 _WRITEBACK_BYTES = 8 << 20  # bytes
+_CLOSED = -1  # in place of a file descriptor, whose number the system may reuse
 _NO_LINKS = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.EMLINK}
 
 
@@ -81,15 +90,16 @@ class LocalDirectory:
             with _translate_errors(self._base):
                 make_folder(self._base, 0o700)
                 make_folder(self._base / "tombstones", 0o700)
+        is_new_wal = folder == "wal" and if_absent
         try:
-            self._write(key, data, replace=not if_absent)
+            self._write(key, data, replace=not if_absent, keeps_reserve=is_new_wal)
         except Unavailable as error:
             full = error.reason == Reason.STORE_FULL
             if not (full and folder == "tombstones" and self._link(f"manifests/{name}", key, data)):
                 raise
 
-    def _write(self, key: str, data: bytes, *, replace: bool) -> None:
-        upload = _LocalUpload(self._path(key), replace=replace)
+    def _write(self, key: str, data: bytes, *, replace: bool, keeps_reserve: bool) -> None:
+        upload = _LocalUpload(self._base, self._path(key), replace=replace, keeps_reserve=keeps_reserve)
         try:
             upload.write(data)
             upload.finish()
@@ -116,7 +126,7 @@ class LocalDirectory:
         return True
 
     def upload(self, key: str, *, estimate: int, part: int | None = None) -> _LocalUpload:
-        return _LocalUpload(self._path(key), replace=False)
+        return _LocalUpload(self._base, self._path(key), replace=False, keeps_reserve=True)
 
     def size(self, key: str) -> int | None:
         path = self._path(key)
@@ -201,31 +211,73 @@ class LocalDirectory:
         return self._colons
 
 
+class _WritesInProgress:
+    """Counts the bytes that parallel uploads are about to write, which the disk's free space does not show yet."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._bytes = 0
+
+    @contextmanager
+    def including(self, count: int) -> Iterator[int]:
+        with self._lock:
+            self._bytes += count
+            total = self._bytes
+        try:
+            yield total
+        finally:
+            with self._lock:
+                self._bytes -= count
+
+
+_WRITES = _WritesInProgress()
+
+
 class _LocalUpload:
-    def __init__(self, path: Path, *, replace: bool) -> None:
+    def __init__(self, store: Path, path: Path, *, replace: bool, keeps_reserve: bool) -> None:
+        self._store = store
         self._path = path
         self._replace = replace
+        self._keeps_reserve = keeps_reserve
         self._part = path.with_name(f".{path.name}.{secrets.token_hex(8)}{_PART}")
-        with _translate_errors(self._part):
+        with _translate_errors(store):
             make_folder(path.parent, 0o700)
             self._fd = open_descriptor(self._part, os.O_WRONLY | os.O_EXCL, 0o600)
-        self._open = True
         self._size = self._writeback_from = 0
+        self._is_xfs = keeps_reserve and file_system_type(store) == "xfs"
 
     def write(self, data: bytes) -> None:
-        with _translate_errors(self._part):
-            view = memoryview(data)
+        view = memoryview(data)
+        try:
             while view:
-                view = view[os.write(self._fd, view) :]
-        self._size += len(data)
+                view = view[self._write_piece(view[:_PIECE_BYTES]) :]
+        except MatriarchError:
+            self.abort()  # The database may need the space before the caller has stopped its other threads.
+            raise
         if sys.platform == "linux" and self._size - self._writeback_from >= _WRITEBACK_BYTES:
             # This advice starts writing dirty pages without waiting for them, which shortens the final fsync.
             with contextlib.suppress(OSError):
                 os.posix_fadvise(self._fd, self._writeback_from, 0, os.POSIX_FADV_DONTNEED)
             self._writeback_from = self._size
 
+    def _write_piece(self, piece: memoryview) -> int:
+        with _translate_errors(self._store), _WRITES.including(len(piece)) as pending:
+            if self._keeps_reserve:
+                self._require_reserve(pending)
+            if sys.platform == "linux" and self._is_xfs:
+                # Otherwise XFS sets aside up to as much again behind a growing file, and counts it as used.
+                os.posix_fallocate(self._fd, self._size, len(piece))
+            written = os.write(self._fd, piece)
+        self._size += written
+        return written
+
+    def _require_reserve(self, needed: int) -> None:
+        space = disk_space(self._path.parent)
+        if space is not None and not space.fits(needed):
+            raise _full(self._store, f"backups leave the last {size(space.reserve)} of a disk free")
+
     def finish(self) -> None:
-        with _translate_errors(self._path):
+        with _translate_errors(self._store):
             os.fsync(self._fd)
             self._close()
             if self._replace:
@@ -254,9 +306,9 @@ class _LocalUpload:
             self._part.unlink(missing_ok=True)
 
     def _close(self) -> None:
-        if self._open:
-            self._open = False
-            os.close(self._fd)
+        descriptor, self._fd = self._fd, _CLOSED
+        if descriptor != _CLOSED:
+            os.close(descriptor)
 
 
 def _sync_folder(folder: Path) -> None:
@@ -278,14 +330,21 @@ def _translate_errors(path: Path) -> Iterator[None]:
         raise _explain(error, path) from error
 
 
+def _full(path: Path, cause: str) -> Unavailable:
+    more_space = "free some space on its disk, use a store on another disk"
+    if path.is_relative_to(LOCAL_PATH):
+        more_space = "expand its volume (`local.size`)"
+    return Unavailable(
+        f"The store at {path} is full ({cause}): {more_space}, or delete backups with `matriarch delete-backup`; "
+        "retention deletes only after a good backup.",
+        reason=Reason.STORE_FULL,
+    )
+
+
 def _explain(error: OSError, path: Path) -> MatriarchError:
     cause = os.strerror(error.errno) if error.errno else str(error)
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return Unavailable(
-            f"The store is full at {path} ({cause}): expand its volume (`local.size`), or delete backups with "
-            "`matriarch delete-backup`; retention deletes only after a good backup.",
-            reason=Reason.STORE_FULL,
-        )
+        return _full(path, cause)
     if error.errno in (errno.EACCES, errno.EPERM, errno.EROFS):
         return Refused(
             f"Cannot access the store at {path} ({cause}); give this user permission to read there, and to "

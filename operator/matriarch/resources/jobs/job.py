@@ -17,6 +17,7 @@ from matriarch.api.cluster.containers import SeLinuxOptions
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common import stalls
 from matriarch.common.digests import short_digest
+from matriarch.common.store_kinds import LOCAL_PATH
 from matriarch.common.units import quantity
 from matriarch.decide.objects import owner_references
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, custom_libraries
@@ -39,7 +40,6 @@ CONTAINER = "backup"
 TLS_PATH = "/etc/matriarch/tls"
 KEY_PATH = "/etc/matriarch/key"
 STORE_PATH = "/etc/matriarch/store"
-LOCAL_PATH = "/var/lib/matriarch-backups"
 """The mount path of a local store's volume."""
 
 MEMBER_PATH = "/var/lib/matriarch"

@@ -373,7 +373,6 @@ class _Connection:
         folder = self._folder
 
         def check() -> None:
-            folder.require_reserve()
             if self._is_far_behind:  # The backup's own slot would retain the WAL that the archiver has given up.
                 raise Unavailable("The base backup was abandoned, because the store is too slow for the server's WAL.")
 

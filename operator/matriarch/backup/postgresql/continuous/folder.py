@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import shutil
 from dataclasses import dataclass
 from datetime import datetime
-from pathlib import Path
 
 from matriarch.backup.postgresql.continuous.requirements import SLOT_PREFIX
 from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
@@ -14,8 +12,7 @@ from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import base_of
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.digests import short_digest
-from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.progress import size
+from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.continuous_wal import MAX_BASES_PER_HOUR
 from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord
@@ -31,8 +28,6 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
 _STORE_OUTAGE = 10.0  # Seconds that one call waits for the store. The archiver's own backoff then takes over.
-_RESERVED_FRACTION = 0.1
-_MAX_RESERVE = 5 << 30  # bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,26 +99,8 @@ class ArchiveFolder:
 
     def publish(self, name: WalName, data: bytes) -> None:
         """Raises Refused (SplitBrain) if the folder has other WAL under this name."""
-        self.require_reserve()
         self.wal.put(name, data)
 
     def record_complete(self, next_segment: WalName, until: datetime) -> None:
         """Store that the segments before `next_segment` have every commit up to `until`."""
         write_idle_record(self.wal, IdleRecord(next_segment.text, until))
-
-    def require_reserve(self) -> None:
-        """A local store often shares its disk with the database. Raises Unavailable (StoreFull)."""
-        if self.spec.local is None:
-            return
-        try:
-            usage = shutil.disk_usage(Path(self.spec.local.path))
-        except OSError:  # The next write reports that.
-            return
-        reserve = min(int(usage.total * _RESERVED_FRACTION), _MAX_RESERVE)
-        if usage.free < reserve:
-            raise Unavailable(
-                f"Continuous backups are paused, because {self.store.address} has only {size(usage.free)} free, and "
-                f"they leave {size(reserve)} for other programs. Free some space, lower BACKUP_RETENTION_DAYS, or use "
-                "a bucket.",
-                reason=Reason.STORE_FULL,
-            )

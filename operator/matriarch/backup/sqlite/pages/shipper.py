@@ -7,10 +7,8 @@ takes none itself: `needs_base` asks for one. No lock is held during an upload o
 from __future__ import annotations
 
 import contextlib
-import io
 import logging
 import math
-import shutil
 import tempfile
 import threading
 import time
@@ -25,8 +23,7 @@ from matriarch.backup.sqlite.pages.scan import FileStamp, scan
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.common.backoff import backoff
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.progress import size
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.scan_pace import ScanCost, seconds_between_scans
 from matriarch.repository.crypto.keys import Kek
@@ -43,8 +40,6 @@ REVIEW_SECONDS = 300.0  # between two checks that the base and the chain are sti
 FINAL_ROUND_SECONDS = 10.0
 LOCK_TIMEOUT = 600.0  # seconds to wait for a restore or an integrity check
 LONG_CHAIN = 25_000  # change sets: over a week at the default interval
-RESERVE_BYTES = 1 << 30
-RESERVE_SHARE = 0.05
 _IN_MEMORY_BYTES = 4 << 20  # More changed pages wait in a temporary file that has no name.
 
 
@@ -52,8 +47,6 @@ _IN_MEMORY_BYTES = 4 << 20  # More changed pages wait in a temporary file that h
 class Destination:
     store: Store
     key: Kek | None = field(repr=False)
-    directory: Path | None = None
-    """That of a local store, which may share its disk with the database."""
 
 
 def require_decrypting_key(key: Kek | None) -> None:
@@ -230,21 +223,8 @@ class Shipper:
         assert self._writer is not None
         assert self._destination is not None
         with translate_errors(f"the changed pages in {tempfile.gettempdir()}"):
-            if (directory := self._destination.directory) is not None:
-                _require_reserve(directory, pending.pages.seek(0, io.SEEK_END))
             self._writer.append(self._destination.store, pending, self._stop)
         pending.pages.close()
         self._pending = None
         self._next_idle_record = time.monotonic() + IDLE_RECORD_SECONDS
         self.state = ContinuousState(pending.scan.began)
-
-
-def _require_reserve(directory: Path, needed: int) -> None:
-    """Change sets arrive all day, and must not take the last free space from the application."""
-    disk = shutil.disk_usage(directory)
-    if disk.free - needed < min(RESERVE_BYTES, disk.total * RESERVE_SHARE):
-        raise Unavailable(
-            f"Only {size(disk.free)} are free in {directory}, so no more changes are stored there. Free some space, "
-            "or keep backups for fewer days.",
-            reason=Reason.STORE_FULL,
-        )

@@ -34,8 +34,7 @@ def run(spec: ShippingSpec, key_folder: Path, run_folder: Path, ending: threadin
     def connect() -> Destination:
         """The kubelet updates the mounted key and credentials when their Secrets change."""
         key = Kek.read(key_folder / spec.key) if spec.key is not None else None
-        directory = Path(spec.store.local.path) if spec.store.local is not None else None
-        return Destination(open_store(spec.store, stop, outage=STORE_OUTAGE), key, directory)
+        return Destination(open_store(spec.store, stop, outage=STORE_OUTAGE), key)
 
     shipper = Shipper(Path(spec.database), connect, spec.sync_interval_milliseconds / 1000, stop)
     thread = threading.Thread(target=shipper.run, daemon=True)
