@@ -76,8 +76,9 @@ def confirm(question: str, *, yes: bool) -> None:
 
 
 def note(text: str) -> None:
-    sys.stderr.write(text + "\n")
-    sys.stderr.flush()
+    with contextlib.suppress(OSError):  # A closed terminal must not interrupt the clean-up.
+        sys.stderr.write(text + "\n")
+        sys.stderr.flush()
 
 
 def warn(*warnings: str) -> None:
@@ -158,7 +159,7 @@ def run(
 ) -> T:
     """Run `work` to completion, showing `line()` as progress after 2 s.
 
-    Ctrl-C calls `stop`, cancels the work and prints `interrupted`.
+    Ctrl-C, SIGTERM and SIGHUP call `stop`, cancel the work and print `interrupted`.
     """
     try:
         return asyncio.run(_run_interruptible(work, line, stop))
@@ -182,7 +183,13 @@ async def _run_interruptible(
             stop()
         task.cancel()
 
+    def hang_up() -> None:
+        if not task.cancelling():  # When a terminal closes, both the shell and the kernel send the signal.
+            interrupt()
+
     loop = asyncio.get_running_loop()
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # as under nohup
+        loop.add_signal_handler(signal.SIGHUP, hang_up)
     for number in (signal.SIGINT, signal.SIGTERM):
         loop.add_signal_handler(number, interrupt)
     progress = asyncio.ensure_future(_progress(line)) if line is not None else None

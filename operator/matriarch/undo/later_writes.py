@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import tempfile
 from copy import deepcopy
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.common.cancellation import in_thread
+from matriarch.common.scratch_folder import scratch_folder
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.sql.server import Session
 from matriarch.undo import live
@@ -35,11 +35,11 @@ async def load_later_writes(session: Session, source: RecoverySource, blocks: Bl
     facts = await live.read_live_facts(session)
     reversals = {xid % XID_WRAP for xid in await live.undos_and_undone(session)}
     await session.execute(_TABLES)
-    with tempfile.TemporaryDirectory(dir=folder) as scratch:
-        wal = await in_thread(lambda: ArchivedWal(source, facts, Path(scratch)))
-        await in_thread(lambda: _write_files(wal, blocks, start, reversals, Path(scratch)))
+    with scratch_folder(folder) as scratch:
+        wal = await in_thread(lambda: ArchivedWal(source, facts, scratch))
+        await in_thread(lambda: _write_files(wal, blocks, start, reversals, scratch))
         for name in ("undo_later", "undo_reversals"):
-            await session.copy_to_table(name, source=Path(scratch, name))
+            await session.copy_to_table(name, source=scratch / name)
     await session.execute("CREATE INDEX ON undo_later (file, old, n)")
     missing = wal.first_missing(start // SEGMENT_SIZE)
     return wal.name(missing) if missing <= newest else ""

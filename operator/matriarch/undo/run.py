@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -30,6 +29,7 @@ from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch_folder import scratch_folder
 from matriarch.jobs.live_spec import UndoReport, UndoTask
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import WalPosition, canonical, follows
@@ -204,9 +204,8 @@ async def _read_span(
 def _workspace(source: RecoverySource) -> Iterator[Path]:
     """Yield a private directory, and replace errors with ones that have no row values, even in their cause."""
     try:
-        source.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(prefix="undo-", dir=source.folder) as folder:
-            yield Path(folder)
+        with scratch_folder(source.folder) as folder:
+            yield folder
     except (asyncpg.PostgresError, *live.CONNECTION_ERRORS) as error:
         message = (
             f"Undo failed in step {source.tracker.current} and changed nothing: {live.error_without_values(error)}."

@@ -15,6 +15,7 @@ from matriarch.backup.postgresql.installed_tools import find_tool, require_tool
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader, end_of
 from matriarch.backup.postgresql.wal_archive.wal_repository import system_of
+from matriarch.common.child_process import ChildProcess
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
@@ -215,7 +216,9 @@ class ArchivedWal:
         command += [f"--end={format_lsn(end * SEGMENT_SIZE)}", *(f"--rmgr={name}" for name in managers)]
         environment = {"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC"}
         pipe = subprocess.PIPE
-        with subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe) as process:
+        with ChildProcess[bytes](
+            command, env=environment, stdin=subprocess.DEVNULL, stdout=pipe, stderr=pipe
+        ) as process:
             assert process.stdout is not None
             timer = threading.Timer(_DUMP_TIMEOUT, process.kill)
             timer.daemon = True

@@ -236,8 +236,6 @@ class Serve:
         self.process.wait(60)
 
     def kill(self) -> None:
-        """Wait for the check at its start to end, whose temporary server would outlive the process."""
-        eventually(lambda: not any(self._scratch.iterdir()), "the temporary server is deleted")
         self.process.kill()
         self.process.wait(60)
 

@@ -61,7 +61,7 @@ def find_leftovers(folder: Path) -> list[str]:
             line = (process / "cmdline").read_bytes().decode(errors="replace")
         except OSError:
             continue
-        if str(folder / "drill-") in line and str(os.getpid()) != process.name:
+        if str(folder / "matriarch-") in line and str(os.getpid()) != process.name:
             found.append(line.replace("\0", " ")[:200])
     return found
 
@@ -107,6 +107,6 @@ class ArchivingServer:
 
 def wait_until_it_writes(folder: Path, seconds: float = 30.0) -> None:
     end = time.monotonic() + seconds
-    while not any(folder.glob("drill-*")):
+    while not any(folder.glob("matriarch-*")):
         assert time.monotonic() < end, "the drill never began"
         time.sleep(0.02)

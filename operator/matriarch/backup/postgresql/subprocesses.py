@@ -27,6 +27,7 @@ from typing import IO
 
 from matriarch.backup.postgresql.installed_tools import find_tool, tool_error
 from matriarch.common.cancellation import StopFlag
+from matriarch.common.child_process import ChildProcess
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 
@@ -63,7 +64,7 @@ class Subprocess:
         self.tool = arguments[0]
         self._group = group
         try:
-            self._process = subprocess.Popen(
+            self._process: ChildProcess[bytes] = ChildProcess(
                 [find_tool(self.tool, major), *arguments[1:]],
                 env=dict(environment),
                 stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,

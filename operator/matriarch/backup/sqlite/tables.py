@@ -13,7 +13,6 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import apsw
 
@@ -24,6 +23,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch_folder import scratch_folder
 from matriarch.decide.restore.table_names import TableName, copy_comment, prefixed_name, resolve_tables
 from matriarch.jobs.live_spec import RestoredTable, TablesResult
 from matriarch.jobs.spec import TablesTask
@@ -81,10 +81,8 @@ def restore_tables(
 
 @contextlib.contextmanager
 def temporary_file(task: TablesTask) -> Iterator[Path]:
-    with translate_errors(task.folder):
-        Path(task.folder).mkdir(mode=0o700, parents=True, exist_ok=True)
-    with translate_errors(task.folder), TemporaryDirectory(prefix="matriarch-", dir=task.folder) as folder:
-        yield Path(folder, "restored.db")
+    with translate_errors(task.folder), scratch_folder(Path(task.folder)) as folder:
+        yield folder / "restored.db"
 
 
 def copy_tables(

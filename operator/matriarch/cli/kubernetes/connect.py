@@ -11,7 +11,6 @@ import shlex
 import shutil
 import signal
 import sys
-import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -23,6 +22,7 @@ from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.cli.terminal import note, printable, show
 from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.scratch_folder import scratch_folder
 from matriarch.kube.client import Object
 from matriarch.kube.current_status import with_current_status
 from matriarch.postgres.conninfo import pgpass_field
@@ -146,8 +146,8 @@ def psql(name: str, namespace: str | None, arguments: Sequence[str], *, replica:
             raise _psql_missing(await with_current_status(kube, cluster))
         login = await read_login(kube, here, name)
         async with Tunnel(kube, here, name, replica=replica, timeout=timeout).listen(0) as port:
-            with tempfile.TemporaryDirectory(prefix="matriarch-psql-") as folder:
-                return await _run([program, *arguments], psql_environment(os.environ, login, port, Path(folder)))
+            with scratch_folder() as folder:
+                return await _run([program, *arguments], psql_environment(os.environ, login, port, folder))
 
     return call(work, namespace, interrupted="the connection is closed")
 
@@ -193,11 +193,8 @@ def psql_environment(inherited: Mapping[str, str], login: Login, port: int, fold
 
 async def _run(command: Sequence[str], environment: Mapping[str, str]) -> int:
     loop = asyncio.get_running_loop()
-    task = asyncio.current_task()
-    assert task is not None
     # The terminal sends Ctrl-C to psql too, which then needs the tunnel to cancel its query.
     loop.add_signal_handler(signal.SIGINT, lambda: None)
-    loop.add_signal_handler(signal.SIGHUP, task.cancel)  # remove the password file when the terminal is closed
     try:
         process = await asyncio.create_subprocess_exec(*command, env=environment)
     except OSError as error:

@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill.server import create_folder, remove_folder
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.settings.sources.dotenv import read_values
@@ -26,6 +25,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
+from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
 from matriarch.migrations.other_tools.local_command import LocalCommand
@@ -44,13 +44,13 @@ class _SafetyBackup:
     database: DatabaseChoice
     columns: Columns
     name: str
-    temporary_store: Path | None  # None if the project's store has it
+    temporary_store: ScratchFolder | None  # None if the project's store has it
 
     def restore_advice(self) -> str:
         words = ["matriarch", "restore", "--backup", self.name]
         if self.temporary_store is not None:
             target = self.database.url if is_sqlite_url(self.database.url) else "URL"  # It may have a password.
-            words += ["--store", str(self.temporary_store), "--allow-unencrypted", "--in-place", "--to", target]
+            words += ["--store", str(self.temporary_store.path), "--allow-unencrypted", "--in-place", "--to", target]
         return f"If the command has changed {self.database.address}, undo that with `{shlex.join(words)}`."
 
 
@@ -81,8 +81,10 @@ class Safeguard:
             for backup in backups:
                 if self._is_suspect:
                     note(printable(backup.restore_advice()))
+                    if backup.temporary_store is not None:
+                        backup.temporary_store.keep()
                 elif backup.temporary_store is not None:
-                    remove_folder(backup.temporary_store)
+                    backup.temporary_store.remove()
 
     async def _require_unchanged(self, backups: Sequence[_SafetyBackup]) -> None:
         for backup in backups:
@@ -102,11 +104,12 @@ class Safeguard:
         with contextlib.suppress(Refused):  # This clone may lack the key, or the store may belong to another server.
             if name := await self._back_up_in_project(database.url):
                 return _SafetyBackup(database, columns, name, None)
-        folder = create_folder(self.scratch, prefix="matriarch-before-check-")
+        await asyncio.to_thread(remove_abandoned, self.scratch)
+        folder = ScratchFolder(self.scratch, "before-check-")
         try:
-            name = await self._write(database.url, StoreSpec(local=LocalStore(path=str(folder))), ())
+            name = await self._write(database.url, StoreSpec(local=LocalStore(path=str(folder.path))), ())
         except BaseException as error:
-            remove_folder(folder)
+            folder.remove()
             if isinstance(error, MatriarchError):
                 error.args = (f"The backup before the command failed. {error} --no-backup checks without it.",)
             raise

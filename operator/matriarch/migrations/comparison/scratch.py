@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import itertools
 import json
-import tempfile
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,6 +15,7 @@ from typing import Any, TypeVar
 import apsw
 
 from matriarch.common.errors import Refused
+from matriarch.common.scratch_folder import scratch_folder
 from matriarch.migrations.comparison.conversions import Conversion, judge
 from matriarch.migrations.comparison.state import ColumnState, TableState, ValueReader
 from matriarch.migrations.reasons import MigrationReason
@@ -38,11 +38,11 @@ class ColumnPair:
 def open_scratch(parent: Path | None) -> Iterator[Scratch]:
     """Raises Refused (RehearsalFailed) if the file cannot be written."""
     with (
-        tempfile.TemporaryDirectory(prefix="comparison-", dir=parent) as folder,
+        scratch_folder(parent) as folder,
         contextlib.closing(apsw.Connection(f"{folder}/rows.db")) as connection,
     ):
         try:
-            connection.pragma("temp_store_directory", folder)  # for sorting; it applies to the whole process
+            connection.pragma("temp_store_directory", str(folder))  # for sorting; it applies to the whole process
             yield Scratch(connection)
         except apsw.Error as error:
             raise Refused(

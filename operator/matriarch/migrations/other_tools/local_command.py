@@ -17,18 +17,19 @@ import re
 import shlex
 import signal
 import socket
-import tempfile
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from subprocess import DEVNULL
+from subprocess import DEVNULL, TimeoutExpired
 
+from matriarch.common.child_process import ChildProcess
 from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.database_variables import standard_url
-from matriarch.common.errors import Refused
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch_folder import scratch_folder
 from matriarch.migrations import command_tool
 from matriarch.migrations.command_tool import CommandOutcome, end_sessions, libpq_environment
 from matriarch.migrations.database import Timeouts, open_database
@@ -44,6 +45,7 @@ from matriarch.migrations.rehearsal import Rehearsal
 from matriarch.migrations.restored_copy import Copy, CopyOptions, empty_copy
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Server
+from matriarch.sql.sessions import DRIVER_ERRORS
 
 _MAX_ERROR_LENGTH = 400  # characters
 NAME = "command"  # stands for the name of the migration
@@ -94,13 +96,8 @@ class LocalCommand:
                 raise
 
         async def run() -> CommandOutcome:
-            opened = False
-            try:
-                async with observer or contextlib.nullcontext():
-                    outcome, opened = await self._run_on_copy(self.words, copy, echo)
-            finally:
-                if not opened:
-                    on_copy_missed()
+            async with observer or contextlib.nullcontext():
+                outcome, opened = await self._run_on_copy(self.words, copy, echo, on_copy_missed)
             if outcome.exit_code == 0 and not opened:
                 raise Refused(
                     "The command succeeded without opening the copy, so nothing was rehearsed. It may have migrated "
@@ -166,13 +163,22 @@ class LocalCommand:
                     raise
             return await was_opened()
 
-    async def _run_on_copy(self, words: Sequence[str], copy: Copy, echo: Echo | None) -> tuple[CommandOutcome, bool]:
-        """Also return whether the command opened the copy."""
+    async def _run_on_copy(
+        self, words: Sequence[str], copy: Copy, echo: Echo | None, on_copy_missed: Callable[[], None] = lambda: None
+    ) -> tuple[CommandOutcome, bool]:
+        """Also return whether the command opened the copy. If not, call `on_copy_missed`, even after an interrupt."""
         words = self.settings.redirect_arguments(words, copy.url, is_copy=True)
         environment = self._copy_environment(copy.url)
         was_opened = await _watch_copy(copy)
-        outcome = await self._run(words, environment, echo, is_copy=True)
-        return outcome, await was_opened()
+        opened = False
+        try:
+            outcome = await self._run(words, environment, echo, is_copy=True)
+        finally:
+            with contextlib.suppress(MatriarchError, *DRIVER_ERRORS):  # The command may have crashed the copy.
+                opened = await was_opened()
+            if not opened:
+                on_copy_missed()
+        return outcome, opened
 
     async def _run(
         self, words: Sequence[str], environment: dict[str, str], echo: Echo | None, *, is_copy: bool
@@ -282,10 +288,14 @@ async def _run_process(
     started = time.monotonic()
     output = ""
     # A pipe would stay open while a daemon that the command has started lives.
-    with tempfile.NamedTemporaryFile() as log, open(log.name, errors="replace") as reader:  # noqa: ASYNC230, PTH123
+    with (
+        scratch_folder() as scratch,
+        (scratch / "log").open("wb") as log,
+        (scratch / "log").open(errors="replace") as reader,
+    ):
         try:
-            process = await asyncio.create_subprocess_exec(
-                *words, cwd=folder, env=environment, stdin=DEVNULL, stdout=log, stderr=log, start_new_session=True
+            process = ChildProcess[bytes](
+                words, cwd=folder, env=environment, stdin=DEVNULL, stdout=log, stderr=log, start_new_session=True
             )
         except OSError as error:
             raise Refused(
@@ -296,7 +306,7 @@ async def _run_process(
         try:
             async with asyncio.timeout(timeout or None):
                 while True:
-                    code = process.returncode
+                    code = process.poll()
                     text = reader.read()
                     output = (output + text)[-_KEPT_OUTPUT:]
                     if text and echo is not None:
@@ -311,6 +321,6 @@ async def _run_process(
             ) from None
         finally:
             for number in (signal.SIGTERM, signal.SIGKILL):
-                with contextlib.suppress(ProcessLookupError, PermissionError, TimeoutError):
+                with contextlib.suppress(ProcessLookupError, PermissionError, TimeoutExpired):
                     os.killpg(process.pid, number)
-                    await asyncio.wait_for(process.wait(), _STOP_TIMEOUT)
+                    await asyncio.to_thread(process.wait, _STOP_TIMEOUT)

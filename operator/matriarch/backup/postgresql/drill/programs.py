@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from matriarch.common.child_process import ChildProcess
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 
@@ -25,10 +26,10 @@ class ProgramFailedError(Unavailable):
         self.output = output
 
 
-def start_program(*command: object, env: Mapping[str, str] = {}, **options: Any) -> subprocess.Popen[str]:
-    """`options` are those of Popen. An asyncio process would end with its event loop."""
+def start_program(*command: object, env: Mapping[str, str] = {}, **options: Any) -> ChildProcess[str]:
+    """`options` are those of ChildProcess. An asyncio process would end with its event loop."""
     try:
-        return subprocess.Popen(
+        return ChildProcess(
             list(map(str, command)),
             env={"PATH": os.environ.get("PATH", ""), "LC_ALL": "C", "TZ": "UTC", **env},
             stdin=subprocess.DEVNULL,

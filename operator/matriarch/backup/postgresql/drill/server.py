@@ -9,12 +9,9 @@ import asyncio
 import contextlib
 import logging
 import os
-import shutil
 import signal
 import subprocess
-import tempfile
 import threading
-import time
 from collections import deque
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -39,6 +36,8 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
+from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
+from matriarch.common.scratch_folder import remove_folder as remove_folder  # noqa: PLC0414
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import failed_on_unlogged_file, origin_limits
@@ -52,7 +51,6 @@ log = logging.getLogger(__name__)
 _POLL = 0.2  # Seconds between polls.
 _TOOL_TIMEOUT = 120.0  # Seconds allowed for initdb and other tools.
 START_TIMEOUT = 300.0  # Seconds allowed for a start without recovery.
-_SWEEPS = 20
 _DEFAULT_MAJOR = 17  # While the data directory does not exist. No setting is left out for this version.
 _LOG_LINES = 200
 
@@ -202,7 +200,7 @@ class TemporaryServer:
         arguments = [word for name, value in chosen.items() for word in ("-c", f"{name}={value}")]
         command, options = self._prepare(self.program("postgres"), arguments)
         self.log_lines.clear()
-        self._process = start_program(*command, **options)
+        self._process = start_program(*command, stop_signal=signal.SIGQUIT, **options)
         self._log_reader = threading.Thread(target=self._read_log, args=[self._process.stdout], daemon=True)
         self._log_reader.start()
 
@@ -294,28 +292,9 @@ async def temporary_server(parent: Path | None = None, *, data: Path | None = No
 @contextlib.asynccontextmanager
 async def temporary_folder(parent: Path | None) -> AsyncIterator[Path]:
     """Yield a private directory in `parent`, or else in TMPDIR, and delete it on exit."""
-    folder = create_folder(parent)  # Not in a thread, because a cancellation during the call would leak it.
+    await in_thread(lambda: remove_abandoned(parent))
+    folder = ScratchFolder(parent)  # Not in a thread, because a cancellation during the call would leak it.
     try:
-        yield folder
+        yield folder.path
     finally:
-        await in_thread(lambda: remove_folder(folder))
-
-
-def create_folder(parent: Path | None, prefix: str = "drill-") -> Path:
-    try:
-        if parent is not None:
-            parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        return Path(tempfile.mkdtemp(prefix=prefix, dir=parent)).absolute()
-    except OSError as error:
-        raise Refused(
-            f"Cannot create {error.filename}: {error.strerror}. Choose another scratch directory.",
-            reason=Reason.BAD_SPEC,
-        ) from None
-
-
-def remove_folder(folder: Path) -> None:
-    for _ in range(_SWEEPS):  # A file that was being fetched may still arrive.
-        shutil.rmtree(folder, ignore_errors=True)
-        if not folder.exists():
-            return
-        time.sleep(0.2)
+        await in_thread(folder.remove)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import json
 import subprocess
-import tempfile
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -22,8 +21,10 @@ from typing import Any
 
 from matriarch.backup.sqlite.litestream import config
 from matriarch.common.cancellation import StopFlag
+from matriarch.common.child_process import ChildProcess
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch_folder import scratch_folder
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.sql.sqlite.database import open_copy, row_counts, translate_errors
@@ -136,14 +137,16 @@ class ShippedDatabase:
             raise
 
     def _run(self, arguments: list[str], timeout: float) -> Any:
-        with tempfile.TemporaryDirectory(prefix="litestream-") as folder:
+        with scratch_folder() as folder:
             # Litestream selects the store by a database path, which need not exist.
             database = Path(folder, "app.db")
             file = Path(folder, "litestream.yml")
             file.write_text(json.dumps(config.restore_config(self.store, database)))
             command = [str(self.program), *arguments, "-json", "-no-expand-env", "-config", str(file), str(database)]
             env = config.environment(self.store)
-            with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as child:
+            with ChildProcess[str](
+                command, env=env, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+            ) as child:
                 try:
                     output, errors = self._wait(child, timeout)
                 finally:
