@@ -3,7 +3,7 @@
 #   kubectl create rolebinding support --role=database-viewer --serviceaccount=default:support
 #   kubectl create token support
 
-# Sees everything except query text, and changes nothing.
+# Sees everything except query text and logs, and changes nothing. Prefer it to `view`: the Pods' logs have row values.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -44,11 +44,10 @@ async def _run(spec: JobSpec) -> NoReturn:
 
 def _exit_with_result(result: Result) -> NoReturn:
     """Write the result and exit at once. A thread may be blocked on the store, and the grace period is short."""
-    text = result.to_json()
-    print(text, flush=True)
+    print(result.to_json(), flush=True)
     path = Path(os.environ.get("MATRIARCH_TERMINATION_LOG", job_result.TERMINATION_LOG))
     with contextlib.suppress(OSError):  # there is no termination log outside Kubernetes
-        path.write_text(text)
+        path.write_text(result.without_row_values().to_json())  # This becomes part of the Pod's status.
     os._exit(exit_code(result))
 
 

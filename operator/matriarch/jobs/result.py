@@ -13,6 +13,7 @@ from typing import Literal
 
 from matriarch.common.jsonclass import LEFT_OUT, decode, encode
 from matriarch.common.reasons import Reason
+from matriarch.decide.public_errors import JOB_LOG, public_message
 from matriarch.decide.restore.predecessor import SearchResult
 from matriarch.jobs.comparison_spec import Comparison
 from matriarch.jobs.drill_spec import DrillResult
@@ -27,6 +28,7 @@ MAX_DEFECTS = 12
 RESULT_LIMIT = 4096  # bytes of a termination message that the kubelet keeps
 UNKNOWN_TASK = "list"
 """`Result.task` when the payload could not be read. Controllers of 0.3.0 expect this value."""
+_RUN_USERS_SQL = ("migrate", "rehearse", "drill")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -224,6 +226,12 @@ class Result:
     located: Located | None = field(default=None, metadata=LEFT_OUT)
     predecessor: SearchResult | None = field(default=None, metadata=LEFT_OUT)
     migration: MigrationResult | None = field(default=None, metadata=LEFT_OUT)
+
+    def without_row_values(self, where: str = JOB_LOG) -> Result:
+        """Return the result as a status may show it. `where` names what shows the full error."""
+        if self.ok or self.task not in _RUN_USERS_SQL:
+            return self
+        return dataclasses.replace(self, message=public_message(self.message, self.reason, where))
 
     def to_json(self) -> str:
         """Serialize the result, dropping warnings and shortening the message and the lists until it fits."""

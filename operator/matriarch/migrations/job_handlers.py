@@ -23,6 +23,7 @@ from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SOURCE_FOLDER
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
+from matriarch.decide.public_errors import public_message
 from matriarch.jobs.migration_spec import (
     SEARCH_INDEXES_VARIABLE,
     FindingResult,
@@ -46,7 +47,7 @@ from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import RehearsedMigration, check_rehearsal, rehearse
 from matriarch.migrations.resolve import Resolution, adopt, migration_name, record_corrections, resolve
 from matriarch.migrations.restored_copy import CopyOptions, restored_copy
-from matriarch.migrations.runner import AppliedMigration
+from matriarch.migrations.runner import AppliedMigration, Failure
 from matriarch.migrations.search_indexes import search_index_findings
 from matriarch.migrations.source import MigrationSource, Tool, read_migrations
 
@@ -160,6 +161,8 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
         message = f"Migration {error.failure.migration} failed. {error.failure.message}"
         if error.failure.unallowed:
             message += f" {allow_advice(error.failure.unallowed)}"
+        log.error("%s", message)
+        message = _public_failure(message, error.failure, source)
     else:
         message = str(error)
     return _result("migrate", report, f"{message} Migrations applied by this run: {count}.", error.reason)
@@ -249,8 +252,17 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
         check_rehearsal(rehearsal, options.allow_destructive)
     except Refused as error:
         log.warning("%s", error)
-        return _result("rehearse", report, str(error), error.reason)
+        message = str(error)
+        if rehearsal.failure is not None and source is not None:
+            message = _public_failure(message, rehearsal.failure, source)
+        return _result("rehearse", report, message, error.reason)
     return _result("rehearse", report, f"{counted(len(report.timings), 'migration')} succeeded on the copy.")
+
+
+def _public_failure(message: str, failure: Failure, source: MigrationSource) -> str:
+    """Remove row values here, where the file is known, so that an error can keep the names that the file uses."""
+    sql = "".join(file.sql for file in source.files if file.name == failure.migration)
+    return public_message(message, failure.reason, sql=sql)
 
 
 def production_url(task: MigrateTask) -> str:

@@ -32,6 +32,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
 from matriarch.common.stalls import time_limit
+from matriarch.decide.public_errors import NO_FOREIGN_SERVERS
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.spec import RestoreTask
 from matriarch.migrations.history import HISTORY_TABLES
@@ -59,8 +60,6 @@ _KEEP_PARTITION_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
     END IF;
 END $$"""  # noqa: S608 - made of constants
 
-NO_FOREIGN_SERVERS = "a rehearsal cannot connect to other servers"
-"""The server's PGSERVICE. No such service exists, so libpq fails before it connects, for postgres_fdw and dblink."""
 _DISABLE_OTHER_WRAPPERS = """DO $$ DECLARE wrapper name; BEGIN
     FOR wrapper IN SELECT fdwname FROM pg_foreign_data_wrapper JOIN pg_proc p ON p.oid = fdwhandler
                    WHERE proname <> 'postgres_fdw_handler' LOOP

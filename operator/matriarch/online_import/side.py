@@ -15,6 +15,7 @@ from matriarch.common.cancellation import together
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.decide.public_errors import STATES_WITH_VALUES
 from matriarch.online_import.model import BUSY, FAILED, OPEN_TRANSACTIONS, SideName
 from matriarch.postgres.session_settings import set_sql
 from matriarch.sql.server import Server, Session, restore_parameters
@@ -196,7 +197,7 @@ def is_transient(error: Exception) -> bool:
 def explain(error: Exception) -> MatriarchError:
     """Convert an error of the driver. The result quotes no row."""
     state = getattr(error, "sqlstate", None) or "08"
-    text = type(error).__name__ if state[:2] == "22" and state != "22023" else safe_error_text(error)
+    text = type(error).__name__ if state.startswith(STATES_WITH_VALUES) and state != "22023" else safe_error_text(error)
     text = ": ".join((*getattr(error, "__notes__", ()), text))
     if is_transient(error):
         return Unavailable(

@@ -1,5 +1,9 @@
 """The Migration resource on a real cluster, with real Jobs, backups and restores."""
 
+import gzip
+import os
+import subprocess
+import sys
 import time
 
 import pytest
@@ -48,7 +52,7 @@ def test_a_migration_is_backed_up_rehearsed_and_deployed(make_shop):
     assert "-tls" not in str(pod)
 
 
-def test_refusals_a_failure_and_its_resolution(make_shop, application_image):
+def test_refusals_a_failure_and_its_resolution(make_shop, application_image, tmp_path):
     shop = make_shop(instances=1)
     no_backup = {"backup": {"enabled": False}}
     shop.deploy("SourceUnreadable", source={"image": {"name": application_image, "path": "/nowhere"}})
@@ -72,6 +76,18 @@ def test_refusals_a_failure_and_its_resolution(make_shop, application_image):
     shop.annotate("matriarch.dev/resolve=rolled-back/002_unique")
     assert shop.wait_finished("UpToDate", run=number + 1)["resolved"] == "rolled-back/002_unique"
     assert "note" in shop.columns()
+
+    row = "private@example.com"
+    shop.cluster.database().execute(f"INSERT INTO item VALUES (3, '{row}')")
+    files["003_check"] = "DO $$ BEGIN RAISE 'cannot convert %', (SELECT name FROM item WHERE id = 3); END $$;"
+    job = shop.deploy("MigrationFailed", files, **no_backup)["job"]
+    wait("the cluster's condition", lambda: condition(shop.cluster.get(), "MigrationsApplied") or None, timeout=TIMEOUT)
+    assert row in shop.kubectl.run("logs", f"job/{job}", "-n", shop.namespace)
+    assert row not in shop.kubectl.run("get", "dbc,migrations,events,pods", "-n", shop.namespace, "-o", "yaml")
+    bundle = tmp_path / "report.tar.gz"
+    report = [sys.executable, "-m", "matriarch.cli.main", "report", "shop", "-n", shop.namespace, "--file", bundle]
+    subprocess.run(report, env=os.environ | {"KUBECONFIG": str(shop.kubectl.kubeconfig)}, check=True, timeout=120)
+    assert row.encode() not in gzip.decompress(bundle.read_bytes())
 
 
 def test_a_failed_command_is_followed_by_a_restore_while_the_application_is_stopped(make_shop, application_image):

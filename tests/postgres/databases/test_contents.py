@@ -117,6 +117,11 @@ def test_failed_init_sql_leaves_nothing_and_can_be_corrected(database, rest):
     assert database.apply(initSql="CREATE TABLE t ()") == ["initSql"]
 
 
+def test_failed_init_sql_is_reported_without_the_row_that_it_quotes(database):
+    (failure,) = database.attempt(initSql="CREATE TABLE t AS SELECT 'hunter2' AS a; SELECT a::int FROM t").pending
+    assert ("22P02" in str(failure), "hunter2" in str(failure)) == (True, False)
+
+
 def test_the_owner_can_use_the_extensions_that_need_a_library(preloaded):
     listed = [{"name": name} for name in ("timescaledb", "age", "pg_cron", "pg_partman")]
     init = sample_spec("database-timescaledb.yaml")["initSql"] + sample_spec("database-age.yaml")["initSql"].replace(

@@ -4,7 +4,13 @@ from datetime import UTC, datetime
 
 import pytest
 
-from matriarch.decide.cluster.dependants import drill_fault, merge_faults, migration_fault, search_fault
+from matriarch.decide.cluster.dependants import (
+    drill_fault,
+    merge_faults,
+    migration_fault,
+    protection_fault,
+    search_fault,
+)
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.cluster import assess_cluster, member_backup_fault
 
@@ -107,6 +113,24 @@ def test_only_a_fault_of_the_data_or_its_backups_puts_it_at_risk(condition, is_a
 def test_faults_of_other_resources(find_fault, state, reason):
     fault = find_fault(state)
     assert (fault and fault.reason) == reason
+
+
+@pytest.mark.parametrize(
+    ("find_fault", "condition", "is_repeated"),
+    [
+        (migration_fault, "Failed True MigrationFailed", False),
+        (migration_fault, "Failed True NewReason", False),
+        (migration_fault, "IndexesValid False InvalidIndexes", True),
+        (drill_fault, "Restorable False QueryFailed", False),
+        (drill_fault, "Restorable False WalMissing", True),
+        (protection_fault, "TablesProtected Unknown InitSqlFailed", False),
+        (search_fault, "Stalled True TargetRefused", False),
+    ],
+)
+def test_a_cluster_repeats_only_messages_that_cannot_quote_a_row(find_fault, condition, is_repeated):
+    state = resource(condition)
+    state["status"]["conditions"][0]["message"] = "hunter2"
+    assert ("hunter2" in find_fault(state).message) == is_repeated
 
 
 def test_a_failed_drill_is_not_hidden_by_an_overdue_one():

@@ -1,9 +1,8 @@
 """Remove credentials, SQL and users' data from what goes into a support bundle. Pure.
 
-Text that an application can choose is never searched for secrets, because a secret can look like anything: such text
-is dropped, except for the start of a message that is known to be harmless. That covers PostgreSQL's sessions,
-migrations, drills and other programs' output. Patterns clean only the messages of Matriarch, Kubernetes and
-PostgreSQL's background processes.
+Text that an application can choose is never searched for secrets, because a secret can look like anything. A message
+therefore stays only if `safe_messages.py` lists it, or as far as it starts with a harmless message of PostgreSQL.
+Patterns then remove credentials and quotations from those that stay.
 """
 
 from __future__ import annotations
@@ -12,8 +11,9 @@ import re
 from typing import Any
 
 from matriarch.cli.kubernetes.log_entries import Entry
+from matriarch.cli.kubernetes.safe_messages import is_safe_logger, is_safe_message
+from matriarch.decide.public_reasons import PUBLIC_REASONS
 from matriarch.kube.client import Object
-from matriarch.resources.search import SEARCH_OF
 
 HIDDEN = "[redacted]"
 _MAX_TEXT = 2000  # characters
@@ -61,9 +61,6 @@ _HARMLESS_START = re.compile(
     r"|started streaming WAL from primary|server process \(PID \d+\) was terminated by signal \d+"
     r"|automatic (?:aggressive )?(?:vacuum|analyze)|standby \"[a-z0-9-]+\" is now a (?:candidate for )?[a-z ]+ standby"
 )
-_BACKGROUND = frozenset(
-    {"postmaster", "startup", "checkpointer", "background writer", "walwriter", "walreceiver", "archiver"}
-)
 _OWN_LOGGERS = ("matriarch", "kopf", "asyncio", "aiohttp")
 _OLD_OWN_LINE = re.compile(r"\d{4}-\d\d-\d\d [\d:,]+ [A-Z]+ (matriarch[\w.]*): (.*)")
 _OLD_POSTGRES_LINE = re.compile(r"\S.{0,200}?\b(?P<severity>[A-Z]{3,9})\d?:  (?P<message>.*)")
@@ -86,10 +83,8 @@ _ALWAYS_HIDDEN = frozenset(
         "withCheck",
     }
 )
-_HIDDEN_VALUES = frozenset({"env", "httpHeaders", "volumeAttributes", "options"})
+_HIDDEN_VALUES = frozenset({"env", "httpHeaders", "volumeAttributes", "options", "placeholders"})
 _ENV_REFERENCES = frozenset({"name", "valueFrom", "secretKeyRef"})
-_SQL_JOBS = frozenset({"migrate", "rehearse", "drill", "maintain"})
-_SQL_KINDS = frozenset({"Migration", "Database", "SearchIndex", "Import"})
 
 
 def hide_credentials(text: str) -> str:
@@ -113,68 +108,70 @@ def _harmless_start(message: str) -> str:
     return message if match[0] == message else f"{match[0]} {HIDDEN}"
 
 
-def runs_users_sql(obj: Object) -> bool:
-    """Return whether an object's messages and logs can quote the errors and results of a user's SQL."""
-    subject = obj.get("involvedObject") or {}
-    labels = obj["metadata"].get("labels") or {}
-    is_worker = labels.get("matriarch.dev/job") in _SQL_JOBS or SEARCH_OF in labels
-    return is_worker or not _SQL_KINDS.isdisjoint((obj.get("kind"), subject.get("kind")))
-
-
-def redact_entry(entry: Entry, *, users_sql: bool) -> dict[str, Any]:
-    """Return a log entry as a document. `users_sql` is `runs_users_sql` of its Pod."""
+def redact_entry(entry: Entry, *, is_safe_log: bool) -> dict[str, Any]:
+    """Return a log entry as a document. `is_safe_log` is `has_safe_log` of its Pod."""
     fields = entry.fields or {}
-    message = entry.message
     logger = str(fields.get("logger"))
     document: dict[str, Any] = {"time": entry.time.isoformat(timespec="milliseconds"), "level": entry.level}
     if logger == "postgres" or logger.startswith(_OWN_LOGGERS):
         document |= {key: fields[key] for key in _KEPT_FIELDS if key in fields}
-    if users_sql:
-        message = HIDDEN
-    elif logger == "postgres":
-        message = redact_text(message) if fields.get("process") in _BACKGROUND else _harmless_start(message)
-    elif logger.startswith(_OWN_LOGGERS):
-        message = redact_text(message)
-    elif old := _OLD_OWN_LINE.fullmatch(message):
-        document["logger"] = old[1]
-        message = redact_text(old[2])
-    elif (old := _OLD_POSTGRES_LINE.fullmatch(message)) and old["severity"] in ("LOG", "ERROR", "FATAL", "PANIC"):
-        message = _harmless_start(old["message"])
-    else:
-        message = HIDDEN
     if "trace" in fields and logger.startswith(_OWN_LOGGERS):  # the places, without the exception's text
         document["trace"] = _TRACE_FRAME.findall(str(fields["trace"]))
-    return document | {"message": message}
+    return document | {"message": _log_message(entry) if is_safe_log else HIDDEN}
 
 
-def redact_object(obj: Object) -> Object:
-    """Return a Kubernetes object without environment values, commands, SQL and other programs' annotations."""
-    redacted: Object = redact_value(obj, hide_messages=runs_users_sql(obj))
+def _log_message(entry: Entry) -> str:
+    fields = entry.fields or {}
+    logger = str(fields.get("logger"))
+    is_job_result = "task" in fields and str(fields.get("reason")) in PUBLIC_REASONS
+    if is_job_result or is_safe_logger(logger, fields.get("process")):
+        return redact_text(entry.message)
+    if logger == "postgres":
+        return _harmless_start(entry.message)
+    if entry.fields is not None:
+        return HIDDEN
+    if (old := _OLD_OWN_LINE.fullmatch(entry.message)) and is_safe_logger(old[1]):
+        return redact_text(old[2])
+    if (old := _OLD_POSTGRES_LINE.fullmatch(entry.message)) and old["severity"] in ("LOG", "ERROR", "FATAL", "PANIC"):
+        return _harmless_start(old["message"])
+    return HIDDEN
+
+
+def redact_object(obj: Object, kind: str | None = None) -> Object:
+    """Return an object without environment values, commands, SQL, other programs' annotations and unlisted messages.
+
+    `kind` is for an object that does not state its own.
+    """
+    subject_kind = (obj.get("involvedObject") or {}).get("kind") or kind or obj.get("kind", "")
+    redacted: Object = _redact(obj, subject_kind, (), obj)
     return redacted
 
 
-def redact_value(value: Any, key: str = "", *, hide_messages: bool = False) -> Any:
-    """Redact any JSON value. `key` is the name of the field that holds it."""
+def _redact(value: Any, kind: str, path: tuple[str, ...], holder: Object) -> Any:
+    """Redact any JSON value. `path` has the names of the fields above it, and `holder` is the nearest map."""
+    key = path[-1] if path else ""
     if key in _ALWAYS_HIDDEN and value is not None:
         return HIDDEN
-    if isinstance(value, list):
-        return [redact_value(item, key, hide_messages=hide_messages) for item in value]
+    if isinstance(value, list | tuple):
+        return [_redact(item, kind, path, holder) for item in value]
     if isinstance(value, dict):
-        # A failed drill quotes what its query returned, and a termination message can be any part of a log.
-        is_drill = "drill" in f"{key} {value.get('type')} {value.get('reason')}".lower()
-        repeats_database_messages = value.get("type") == "TablesProtected"
-        if is_drill or key == "terminated" or repeats_database_messages:
-            hide_messages = True
         return {
-            name: HIDDEN if _is_hidden(key, name) else redact_value(item, name, hide_messages=hide_messages)
+            name: HIDDEN if _is_hidden(key, name) else _redact(item, kind, (*path, name), value)
             for name, item in value.items()
             if name != "managedFields"
         }
-    if not isinstance(value, str):
+    if not isinstance(value, str) or not value:
         return value
-    if key in _FREE_TEXT:
-        return HIDDEN if hide_messages else redact_text(value)
-    return hide_credentials(value)
+    if not _is_message(path, value):
+        return hide_credentials(value)
+    if not is_safe_message(kind, ".".join(path), holder):
+        return HIDDEN
+    return hide_credentials(value) if kind == "Lease" else redact_text(value)  # A Lease's annotations are JSON.
+
+
+def _is_message(path: tuple[str, ...], text: str) -> bool:
+    """Outside a spec, any text of several words counts, so that a new status field is hidden until it is listed."""
+    return path[-1] in _FREE_TEXT or (path[0] != "spec" and len(text.split()) > 1)
 
 
 def _is_hidden(parent: str, name: str) -> bool:

@@ -20,13 +20,8 @@ from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.logs import PARALLEL_READS, Container, cluster_labels, containers_of, read_entries
 from matriarch.cli.kubernetes.monitor import Monitor
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.kubernetes.redaction import (
-    hide_credentials,
-    redact_entry,
-    redact_object,
-    redact_value,
-    runs_users_sql,
-)
+from matriarch.cli.kubernetes.redaction import hide_credentials, redact_entry, redact_object
+from matriarch.cli.kubernetes.safe_messages import has_safe_log
 from matriarch.cli.terminal import note, printable, show_result
 from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused
@@ -120,7 +115,7 @@ async def gather(kube: PodClient, cluster: Object) -> Bundle:
     note("reading insights")
     with bundle.part("insights"):
         insights = (await Monitor(kube, cluster).report()).without_query_text()
-        bundle.add("insights", redact_value(to_document(insights)))
+        bundle.add("insights", redact_object(to_document(insights), "Insights"))
     bundle.add("skipped", bundle.skipped)
     return bundle
 
@@ -200,7 +195,7 @@ async def _add_logs(bundle: Bundle, kube: PodClient, namespace: str, pods: list[
         with bundle.part(name):
             async with slots, asyncio.timeout(_LOG_TIMEOUT):
                 lines = [
-                    json.dumps(redact_entry(entry, users_sql=runs_users_sql(pod))) + "\n"
+                    json.dumps(redact_entry(entry, is_safe_log=has_safe_log(pod))) + "\n"
                     async for entry in read_entries(kube, namespace, container, None, query)
                 ]
             bundle.files[name] = "".join(lines)

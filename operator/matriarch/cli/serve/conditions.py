@@ -22,6 +22,7 @@ from matriarch.decide.conditions import Condition
 from matriarch.decide.health.cluster import NEXT_RUN_GRACE
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.objects import rfc3339
+from matriarch.decide.public_errors import public_message
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import MAX_CLOCK_ERROR, OMITS_SCHEMAS
@@ -205,7 +206,8 @@ def check_conditions(check: DataCheck) -> Iterator[Condition]:
 
 def drill_conditions(drill: LastDrill) -> Iterator[Condition]:
     if drill.reason is not None:
-        yield Condition("Restorable", "False", drill.reason, drill.message)
+        message = public_message(drill.message, drill.reason, "`matriarch drill` with that query")
+        yield Condition("Restorable", "False", drill.reason, message)
 
 
 def migration_conditions(migrations: Sequence[models.Migration]) -> Iterator[Condition]:

@@ -13,6 +13,7 @@ from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.writes import report_part
 from matriarch.decide.cluster.dependants import (
+    REPEATED_TYPES,
     drill_fault,
     maintenance_fault,
     merge_faults,
@@ -38,14 +39,6 @@ _FAULTS = {
     "Migration": migration_fault,
     "SearchIndex": search_fault,
 }
-_CONDITIONS = (
-    "TablesProtected",
-    "Maintained",
-    "Restorable",
-    "MigrationsApplied",
-    "SearchIndexesCurrent",
-    holds.CONDITION,
-)
 
 
 def notify(env: Env, dependant: Object, new_status: Object) -> None:
@@ -60,7 +53,7 @@ def notify(env: Env, dependant: Object, new_status: Object) -> None:
 
 def wake(env: Env, cluster: Object) -> None:
     """Resume polling after a restart of the controller."""
-    if any(condition_of(cluster, kind) for kind in _CONDITIONS):
+    if any(condition_of(cluster, kind) for kind in REPEATED_TYPES):
         env.queue.add_after(Key(KIND, cluster["metadata"]["namespace"], cluster["metadata"]["name"]), INTERVAL)
 
 
@@ -75,5 +68,5 @@ async def reconcile_dependants(key: Key, env: Env) -> float | None:
             own = [obj for obj in await env.kube.list(kind, key.namespace) if obj["spec"]["cluster"] == key.name]
             faults += merge_faults(filter(None, map(find_fault, own)))
     faults += holds.cluster_condition(await list_if_installed(env.kube, "Import", key.namespace), key.name)
-    await report_part(env, cluster, MANAGER, _CONDITIONS, faults)
+    await report_part(env, cluster, MANAGER, REPEATED_TYPES, faults)
     return INTERVAL if faults else None

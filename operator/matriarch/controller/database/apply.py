@@ -27,6 +27,7 @@ from matriarch.decide.database.plan import Change, Pending, Plan, missing_table,
 from matriarch.decide.database.report import Outcome
 from matriarch.decide.database.row_security import plan_row_security
 from matriarch.decide.database.server import effective_owner, locale_difference, plan_server
+from matriarch.decide.public_errors import STATES_WITH_VALUES, public_cause
 from matriarch.postgres.managed_objects import owner_login
 from matriarch.postgres.sql import quote
 from matriarch.sql.sessions import SETTINGS, Connection
@@ -159,7 +160,7 @@ class _Pass:
         except asyncpg.PostgresError as error:
             if getattr(error, "sqlstate", "").startswith(_CONNECTION_STATES):
                 raise
-            self.outcome.pending.append(_failure(change.subject, "apply", error))
+            self.outcome.pending.append(_failure(change.subject, "apply", error, self.desired.init_sql or ""))
         else:
             if not change.is_routine and change.subject not in self.outcome.changed:
                 self.outcome.changed.append(change.subject)
@@ -174,9 +175,12 @@ class _Pass:
         self.outcome.expiry_unfinished = True
 
 
-def _failure(subject: str, action: str, error: asyncpg.PostgresError) -> Pending:
+def _failure(subject: str, action: str, error: asyncpg.PostgresError, sql: str = "") -> Pending:
     state = getattr(error, "sqlstate", "")
-    message = f"Cannot {action} {subject}: {safe_error_text(error)}."
+    cause = safe_error_text(error)
+    if subject == INIT_SUBJECT or state.startswith(STATES_WITH_VALUES):
+        cause = public_cause(f"{cause} (SQLSTATE {state})", "the primary's log", sql)
+    message = f"Cannot {action} {subject}: {cause}."
     if state in _BUSY_STATES:
         return waiting(subject, "DatabaseBusy", f"{message} The operator retries.")
     # Another Database needs the same role, or the audit trigger has just marked the same column.

@@ -133,6 +133,8 @@ def job_status(job: Object, pods: Iterable[Object], now: datetime) -> JobStatus:
         out_of_memory=last_termination.get("reason") == "OOMKilled",
     )
     report = next((result for result in map(pod_result, newest_first) if result is not None), None)
+    if report is not None:
+        report = report.without_row_values(f"`kubectl logs job/{facts.name}`")
     suspended = bool((job.get("spec") or {}).get("suspend"))
     stuck = tuple(pod for pod in newest_first if is_stuck(pod, now))
     return JobStatus(

@@ -30,6 +30,7 @@ from matriarch.decide.objects import status_of
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
+from matriarch.resources.jobs.job import FINISHED_TTL
 
 RUNNING_POLL = 2.0
 """Seconds between reconciles during a run. The application's workloads, the Backup and the Restore are not watched."""
@@ -40,6 +41,8 @@ QUICK_STEP = timedelta(seconds=15)
 WAITING_POLL = 5.0
 IDLE_POLL = 20.0
 """Seconds between reconciles of a finished Migration. A changed ConfigMap is noticed within this time."""
+FAILED_JOB_TTL = 7 * 24 * 3600
+"""Seconds for which a failed Job stays, because the status leaves the full error to its log."""
 
 
 @reconciles("Migration")
@@ -78,7 +81,7 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     has_advanced = _position(gathered.facts) != _position(plan)
     await clean_up(env, gathered.job, delete=gathered.job.active and (has_advanced or plan.action is Action.DELETE_JOB))
     if has_advanced and gathered.job.manifest is not None:
-        await expire_soon(env, gathered.job.manifest)
+        await expire_soon(env, gathered.job.manifest, _job_ttl(gathered.job.manifest, plan))
     if has_advanced:
         return 0.0
     if plan.verdict.reason == OperationState.WAITING_FOR_STORE:
@@ -86,6 +89,13 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     if plan.run is not None and plan.run.step is not None:
         return STOPPED_POLL if _is_urgent(plan.run, env.now()) else RUNNING_POLL
     return WAITING_POLL if plan.verdict.readiness is Readiness.WORKING else IDLE_POLL
+
+
+def _job_ttl(job: Object, plan: MigrationPlan) -> int:
+    """Even a finished Pod keeps its claims from being deleted, so a Job that has one never stays long."""
+    volumes = job["spec"]["template"]["spec"].get("volumes") or ()
+    has_claim = any("ephemeral" in volume or "persistentVolumeClaim" in volume for volume in volumes)
+    return FINISHED_TTL if plan.step_failure is None or has_claim else FAILED_JOB_TTL
 
 
 def _is_urgent(run: Run, now: datetime) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import datetime
 from typing import Any
 
@@ -16,16 +16,26 @@ from matriarch.decide.conditions import Condition, common_status, readiness_cond
 from matriarch.decide.jobs import Phase
 from matriarch.decide.migration.facts import MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.objects import rfc3339, status_of
+from matriarch.decide.public_errors import public_message
 from matriarch.decide.verdict import Readiness
 from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
 
 _RUN = TypeAdapter(Run)
 _KEPT_BETWEEN_RUNS = ("history", "resolved", "invalidIndexes")
+_NEXT_LOG = "the Job's log of a retry"
+"""Where to find an error that was stored in full, by an operator before 0.8. Its own Job may be gone."""
 
 
 def read_run(stored: MigrationRun | None) -> Run | None:
-    return _RUN.validate_python(stored.model_dump(exclude_none=True)) if stored is not None else None
+    if stored is None:
+        return None
+    run = _RUN.validate_python(stored.model_dump(exclude_none=True))
+    if run.error is None:
+        return run
+    return replace(
+        run, error=replace(run.error, message=public_message(run.error.message, run.error.reason, _NEXT_LOG))
+    )
 
 
 def migration_status(
@@ -98,6 +108,7 @@ def _steps(steps: list[Object], plan: MigrationPlan, now: str) -> list[Object]:
     """Close the entry of a step that the plan leaves, and open one for the step that it enters."""
     assert plan.run is not None
     current = plan.run.step
+    steps = [_public_step(step, plan.run) for step in steps]
     if steps and steps[-1]["state"] == "running":
         if steps[-1]["name"] == current:
             return steps
@@ -105,6 +116,13 @@ def _steps(steps: list[Object], plan: MigrationPlan, now: str) -> list[Object]:
         outcome = {"state": "failed", "message": failure.message[:MAX_STATUS_TEXT]} if failure else {"state": "done"}
         steps = [*steps[:-1], {**steps[-1], **outcome, "finishedAt": now}]
     return steps if current is None else [*steps, {"name": str(current), "state": "running", "startedAt": now}]
+
+
+def _public_step(step: Object, run: Run) -> Object:
+    if "message" not in step:
+        return step
+    message = public_message(step["message"], run.error.reason if run.error else "", _NEXT_LOG)
+    return {**step, "message": message[:MAX_STATUS_TEXT]}
 
 
 def _camel_case(fields: dict[str, Any]) -> Object:

@@ -23,7 +23,7 @@ from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, 
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.schedule import cron, first_drill
 from matriarch.controller.schedule import drill_job as schedule_drill_job
-from matriarch.controller.schedule.drill_status import drill_status, latest
+from matriarch.controller.schedule.drill_status import drill_status, latest, stored_message
 from matriarch.decide.backup.outcome import can_attempt_restore
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import NEVER
@@ -118,7 +118,10 @@ def _facts(
         job=job_status.job,
         result=job_status.result,
         last=LastDrill(
-            passed=last.result == "Passed", backup=last.backup or "", reason=last.reason, message=last.message
+            passed=last.result == "Passed",
+            backup=last.backup or "",
+            reason=last.reason,
+            message=stored_message(last.message, last.reason),
         )
         if last is not None
         else None,

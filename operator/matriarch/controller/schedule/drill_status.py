@@ -12,6 +12,7 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.schedule import cron, drill_job
 from matriarch.decide.backup.objectives import ARCHIVE_DELAY
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
+from matriarch.decide.public_errors import public_message
 from matriarch.decide.restore.drill import DrillPlan, FinishedDrill, LastDrill
 from matriarch.decide.restore.retention_hold import blocking_drill, hold_message, is_conclusive
 from matriarch.jobs import result
@@ -32,8 +33,8 @@ def drill_status(
     """Return the fields `drill`, `lastDrill` and `drills`. `backup` is the Backup of the starting or running drill."""
     previous = status_of(resource)
     status = _present(resource, plan, context, backup)
-    records = list(previous.get("drills") or ())
-    last = previous.get("lastDrill")
+    records = [_public_record(record) for record in previous.get("drills") or ()]
+    last = _public_record(previous["lastDrill"]) if "lastDrill" in previous else None
     if plan.ended is not None:
         active = (previous.get("drill") or {}).get("active") or {}
         measurements = report.drill if report is not None and plan.ended.passed else None
@@ -41,6 +42,17 @@ def drill_status(
         records = kept_records([last, *records])
     fields = {"drill": status or None, "lastDrill": last, "drills": records or None}
     return without_none(fields)
+
+
+def stored_message(message: str, reason: str) -> str:
+    """Return the message of an earlier drill. An operator before 0.8 stored what a failed query had returned."""
+    return public_message(message, reason, "the Job's log of the next drill")[:MAX_STATUS_TEXT]
+
+
+def _public_record(record: Mapping[str, Any]) -> dict[str, Any]:
+    if "message" not in record:
+        return dict(record)
+    return {**record, "message": stored_message(record["message"], record.get("reason", ""))}
 
 
 def kept_records(records: list[dict[str, Any]]) -> list[dict[str, Any]]:

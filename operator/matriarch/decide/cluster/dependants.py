@@ -1,6 +1,7 @@
 """Find the faults of the resources that refer to a cluster, and express them as conditions of that cluster. Pure.
 
-The cluster's conditions, `doctor` and `audit` share these rules.
+The cluster's conditions, `doctor` and `audit` share these rules. A cluster has more readers than these resources, so
+it repeats only the messages that `public_reasons.py` lists.
 """
 
 from __future__ import annotations
@@ -11,6 +12,8 @@ from typing import Any
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.rules import rule_for
 from matriarch.decide.objects import condition_of, status_of
+from matriarch.decide.online_import import holds
+from matriarch.decide.public_reasons import repeatable_message
 
 Object = Mapping[str, Any]
 
@@ -22,6 +25,16 @@ _CLUSTER_IS_AWAITED = (
     "ReplicaCluster",
     "ImportInProgress",
 )
+
+REPEATED_TYPES = (
+    "TablesProtected",
+    "Maintained",
+    "Restorable",
+    "MigrationsApplied",
+    "SearchIndexesCurrent",
+    holds.CONDITION,
+)
+"""The conditions of a cluster that repeat another resource."""
 
 MAX_SEARCH_LAG = 300  # seconds
 _SEARCH_STEPS = ("Suspended", "Copying", "DeletingIndex")
@@ -37,9 +50,8 @@ def protection_fault(database: Object) -> Condition | None:
     condition = condition_of(database, "TablesProtected")
     if not condition or condition["status"] == "True" or condition["reason"] in _CLUSTER_IS_AWAITED:
         return None
-    message = (
-        f"Database {database['metadata']['name']} declares protection that is not in place. {condition['message']}"
-    )
+    name = database["metadata"]["name"]
+    message = f"Database {name} declares protection that is not in place. {_details('Database', database, condition)}"
     return Condition("TablesProtected", "False", condition["reason"], message)
 
 
@@ -52,46 +64,50 @@ def maintenance_fault(schedule: Object) -> Condition | None:
         is_paused = is_paused and condition.get("reason") != "DamageFound"
         if condition.get("status") != "False" or condition["reason"] == "NeedsAttention" or is_paused:
             return None
-    message = f"MaintenanceSchedule {schedule['metadata']['name']}: {condition['message']}"
-    return Condition("Maintained", "False", condition["reason"], message)
+    return _repeat("Maintained", "MaintenanceSchedule", schedule, condition)
 
 
 def drill_fault(schedule: Object) -> Condition | None:
     condition = condition_of(schedule, "Restorable")
     if condition.get("status") != "False" and condition.get("reason") != "DrillOverdue":
         return None
-    message = f"BackupSchedule {schedule['metadata']['name']}: {condition['message']}"
-    return Condition("Restorable", "False", condition["reason"], message)
+    return _repeat("Restorable", "BackupSchedule", schedule, condition)
 
 
 def migration_fault(migration: Object) -> Condition | None:
     """A Migration that is pending or running has no fault."""
     for kind, status in (("Failed", "True"), ("IndexesValid", "False")):
         if (condition := condition_of(migration, kind)).get("status") == status:
-            message = f"Migration {migration['metadata']['name']}: {condition['message']}"
-            return Condition("MigrationsApplied", "False", condition["reason"], message)
+            return _repeat("MigrationsApplied", "Migration", migration, condition)
     return None
 
 
 def search_fault(index: Object) -> Condition | None:
     """Return why a SearchIndex gives outdated or wrong results. Its first copy and a brief lag are no faults."""
-    name = index["metadata"]["name"]
     for kind in ("Stalled", "SlotDropped", "DocumentsRejected", "LossyMapping"):
         if (condition := condition_of(index, kind)).get("status") == "True":
-            message = f"SearchIndex {name}: {condition['message']}"
-            return Condition("SearchIndexesCurrent", "False", condition["reason"], message)
+            return _repeat("SearchIndexesCurrent", "SearchIndex", index, condition)
 
     ready = condition_of(index, "Ready")
     if not ready or ready["reason"] in (*_CLUSTER_IS_AWAITED, *_SEARCH_STEPS):
         return None
     if ready["status"] == "False" and ready["reason"] in _SEARCH_OBSTACLES:
-        return Condition("SearchIndexesCurrent", "False", ready["reason"], f"SearchIndex {name}: {ready['message']}")
+        return _repeat("SearchIndexesCurrent", "SearchIndex", index, ready)
     if (status_of(index).get("lagSeconds") or 0) > MAX_SEARCH_LAG:
         is_streaming = ready["status"] == "True"
         reason = "Lagging" if is_streaming else ready["reason"]
-        message = f"SearchIndex {name} is more than {MAX_SEARCH_LAG // 60} minutes behind. {ready['message']}"
-        return Condition("SearchIndexesCurrent", "False", reason, message)
+        lag = f"SearchIndex {index['metadata']['name']} is more than {MAX_SEARCH_LAG // 60} minutes behind."
+        return Condition("SearchIndexesCurrent", "False", reason, f"{lag} {_details('SearchIndex', index, ready)}")
     return None
+
+
+def _repeat(as_type: str, kind: str, resource: Object, condition: Object) -> Condition:
+    message = f"{kind} {resource['metadata']['name']}: {_details(kind, resource, condition)}"
+    return Condition(as_type, "False", condition["reason"], message)
+
+
+def _details(kind: str, resource: Object, condition: Object) -> str:
+    return repeatable_message(kind, resource["metadata"]["name"], condition["reason"], condition["message"])
 
 
 def merge_faults(faults: Iterable[Condition]) -> list[Condition]:

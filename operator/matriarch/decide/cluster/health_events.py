@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from matriarch.decide.cluster.actions import RecordEvent
+from matriarch.decide.cluster.dependants import REPEATED_TYPES
 from matriarch.decide.health.rules import RULES
 from matriarch.decide.objects import Manifest, condition_of
 
@@ -64,7 +65,9 @@ def health_events(before: Manifest, after: Manifest, types: Iterable[str]) -> li
         elif _is_good(new) and (_is_bad(old) or old.get("status") == "Unknown"):  # a fault can end by way of Unknown
             events.append(RecordEvent("Healthy", _describe(new)))
         elif _is_bad(old) and not new and not is_stopped:
-            events.append(RecordEvent("Healthy", f"{kind} has cleared. It had reported: {old.get('message', '')}"))
+            # An operator before 0.8 repeated other resources' messages in full, with any row values.
+            report = old["reason"] if kind in REPEATED_TYPES else old.get("message", "")
+            events.append(RecordEvent("Healthy", f"{kind} has cleared. It had reported: {report}"))
     return events
 
 

@@ -12,6 +12,7 @@ from typing import Any
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import status_of
 from matriarch.decide.operations.holder import IMPORT_CLOSED, IMPORT_WRITABLE, Operation, OperationKind, find_holder
+from matriarch.decide.public_reasons import repeatable_message
 from matriarch.decide.verdict import Verdict
 
 Object = Mapping[str, Any]
@@ -92,6 +93,8 @@ def cluster_condition(imports: Iterable[Object], cluster: str) -> list[Condition
         if "Ready" in stored and _operation_on(resource, cluster):
             ready = stored["Ready"]
             side = side_of(resource, cluster)
-            message = f"This cluster is the {side} of Import {resource['metadata']['name']}. {ready['message']}"
+            name = resource["metadata"]["name"]
+            details = repeatable_message("Import", name, ready["reason"], ready["message"])
+            message = f"This cluster is the {side} of Import {name}. {details}"
             return [Condition(CONDITION, "False" if "Stalled" in stored else "True", ready["reason"], message)]
     return []

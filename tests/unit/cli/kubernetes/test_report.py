@@ -17,6 +17,7 @@ from matriarch.kube.kinds import GROUP, KINDS
 from tests.unit.cli.kubernetes.api_server import ApiServer, pod
 
 SECRET = "hunter2"
+MESSAGE = "orders-1 did not respond"
 TIME = "2026-03-01T14:05:00Z "
 
 
@@ -54,11 +55,15 @@ def own(message: str, **fields: str) -> str:
         (f"2026-03-01 14:05:00.123 UTC [7] app@app psql ERROR:  syntax error at or near {SECRET}", "syntax error"),
         (f"2026-03-01 14:05:00.123 UTC [7] app@app psql STATEMENT:  SELECT {SECRET}", "redacted"),
         (f"\t{own(SECRET)}", "redacted"),
+        (own(SECRET, logger="matriarch.new_feature"), "new_feature"),
+        (own(f"cannot rebuild: {SECRET}", logger="matriarch.agent.collations"), "collations"),
+        (json.dumps({"task": "backup", "reason": "StoreFull", "message": "s3://acme is full"}), "s3://acme is full"),
+        (json.dumps({"task": "backup", "reason": "InternalError", "message": SECRET}), "redacted"),
         (json.dumps({"logger": "sidecar", "message": SECRET, "pid": SECRET}), "redacted"),
     ],
 )
 def test_log_lines(line: str, kept: str) -> None:
-    text = json.dumps(redact_entry(parse_entry(TIME + line, "orders-1", "postgres", None), users_sql=False))
+    text = json.dumps(redact_entry(parse_entry(TIME + line, "orders-1", "postgres", None), is_safe_log=True))
     assert SECRET not in text
     assert kept in text
 
@@ -98,6 +103,46 @@ def test_objects(obj: dict[str, Any], kept: str) -> None:
     text = json.dumps(redact_object({"metadata": {}, **obj}))
     assert SECRET not in text
     assert kept in text
+
+
+def with_condition(kind: str, condition: str, reason: str) -> dict[str, Any]:
+    return {"kind": kind, "status": {"conditions": [{"type": condition, "reason": reason, "message": MESSAGE}]}}
+
+
+def event(kind: str, reason: str, start: str = "") -> dict[str, Any]:
+    return {"kind": "Event", "involvedObject": {"kind": kind}, "reason": reason, "message": start + MESSAGE}
+
+
+@pytest.mark.parametrize(
+    ("obj", "is_kept"),
+    [
+        (with_condition("DatabaseCluster", "Ready", "FailingOver"), True),
+        (with_condition("DatabaseCluster", "ArchivingWal", "StoreUnavailable"), True),
+        (with_condition("Backup", "Failed", "CredentialsRefused"), True),
+        (with_condition("Pod", "PodScheduled", "Unschedulable"), True),
+        (event("DatabaseCluster", "FailedOver"), True),
+        (event("DatabaseCluster", "HealthDegraded", "BackupHealthy is False (Overdue): "), True),
+        (event("Pod", "FailedMount"), True),
+        ({"kind": "DatabaseCluster", "status": {"instanceStatuses": [{"message": MESSAGE}]}}, True),
+        ({"kind": "DatabaseCluster", "status": {"lastFailoverCause": MESSAGE}}, True),
+        ({"kind": "Backup", "status": {"error": {"reason": "StoreFull", "message": MESSAGE}}}, True),
+        ({"kind": "Lease", "metadata": {"annotations": {"matriarch.dev/state": f'{{"cause": "{MESSAGE}"}}'}}}, True),
+        (with_condition("DatabaseCluster", "MigrationsApplied", "InvalidIndexes"), False),
+        (with_condition("DatabaseCluster", "ImportHealthy", "ImportFailed"), False),
+        (with_condition("DatabaseCluster", "NewCondition", "Applied"), False),
+        (with_condition("DatabaseCluster", "Ready", "NewReason"), False),
+        (event("DatabaseCluster", "HealthDegraded", "MigrationsApplied is False (MigrationFailed): "), False),
+        (event("DatabaseCluster", "Healthy", "Restorable has cleared. It had reported: "), False),
+        (event("DatabaseCluster", "NewReason"), False),
+        (event("Pod", "FailedPostStartHook"), False),
+        ({"kind": "DatabaseCluster", "status": {"newField": MESSAGE}}, False),
+        ({"kind": "Migration", "spec": {"placeholders": {"admin": MESSAGE}}}, False),
+        ({"kind": "Backup", "metadata": {"annotations": {"matriarch.dev/unrestorable": MESSAGE}}}, False),
+        ({"kind": "Pod", "status": {"state": {"terminated": {"reason": "Completed", "message": MESSAGE}}}}, False),
+    ],
+)
+def test_only_listed_messages_stay(obj: dict[str, Any], *, is_kept: bool) -> None:
+    assert (MESSAGE in json.dumps(redact_object(obj))) == is_kept
 
 
 async def test_the_bundle_skips_what_is_forbidden_and_leaves_out_other_clusters(
