@@ -11,7 +11,6 @@ import pytest
 from matriarch.backup.sqlite.pages import scan, shipper
 from matriarch.backup.sqlite.pages.states import restorable_until
 from matriarch.common.errors import Corrupt, Refused, Unavailable
-from matriarch.decide.sqlite import scan_pace
 from matriarch.jobs.spec import BackupTask
 from matriarch.repository import expire
 from matriarch.repository.crypto.keys import Kek, PrivateKey
@@ -339,20 +338,6 @@ def test_damaged_database_is_not_stored(project, started):
         started.ship()
     assert caught.value.reason == "DatabaseCorrupt"
     assert query(restore_state(project), "SELECT count(*) FROM note") == [102]
-
-
-def test_slow_scans_need_wal_mode(project, monkeypatch):
-    monkeypatch.setattr(scan_pace, "MAX_BLOCKING_SECONDS", 0.0)
-    execute(project.database, NOTES)
-    project.backup()
-    worker = new_shipper(project)
-    worker.ship()
-    with pytest.raises(Refused) as caught:
-        write_and_ship(project, worker, INSERT)
-    assert caught.value.reason == "WalModeRequired"
-    assert query(project.database, "PRAGMA journal_mode") == ["delete"]
-    write_and_ship(project, worker, WAL)
-    assert dump(restore_state(project)) == dump(project.database)
 
 
 def test_local_store_keeps_a_reserve(project, monkeypatch):

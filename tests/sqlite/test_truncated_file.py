@@ -9,8 +9,8 @@ import apsw
 import pytest
 
 from matriarch.common.errors import Corrupt
-from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_length
+from matriarch.sql.sqlite.reading import read_database
 
 
 def random_transaction(application, rng):
@@ -25,11 +25,11 @@ def random_transaction(application, rng):
 
 
 def checked_pages(path):
-    with database.open_database(path) as connection:
-        connection.execute("BEGIN")
-        database.table_names(connection)
+    def read(connection):
         check_length(connection, path)
         return connection.serialize("main")
+
+    return read_database(path, read)
 
 
 @pytest.mark.parametrize("seed", range(12))

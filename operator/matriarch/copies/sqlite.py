@@ -25,6 +25,7 @@ from matriarch.copies.sqlite_provenance import read_provenance, write_provenance
 from matriarch.copies.sqlite_scrub import scrub
 from matriarch.copies.verification.verdict import ScrubCheck
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.reading import read_database
 
 _JOURNAL_FORMAT, _APPLICATION_ID = 18, 68  # offsets in the file's header
 _ROLLBACK_JOURNAL = b"\1\1"
@@ -50,8 +51,8 @@ def check_destination(path: Path, source: Path, *, is_live: bool, scrubs: bool, 
         raise NeedsConfirmation(f"{path} {WAS_SCRUBBED}")
     if is_copy or confirmed:
         return
-    with contextlib.suppress(Corrupt), database.open_database(path) as connection:
-        if database.is_empty(connection):
+    with contextlib.suppress(Corrupt):
+        if read_database(path, database.is_empty):
             return
     raise NeedsConfirmation(f"{path} has data, {NOT_COPIED}")
 

@@ -26,7 +26,8 @@ from matriarch.maintenance.sqlite_cleanup import SqliteExpiringTable, find_targe
 from matriarch.postgres.sql import quote
 from matriarch.reports.audit import Audit
 from matriarch.reports.insights import Inspection
-from matriarch.sql.sqlite.database import open_database, table_names
+from matriarch.sql.sqlite.database import open_for_writing, table_names
+from matriarch.sql.sqlite.reading import read_database
 
 T = TypeVar("T")
 
@@ -75,12 +76,17 @@ class SqliteDatabase:
         return audit_sqlite(self.path) if self.checks_file_mode else Audit()
 
     async def _step(self, work: Callable[[apsw.Connection], T]) -> T:
+        def explained(connection: apsw.Connection) -> T:
+            try:
+                return work(connection)
+            except (apsw.SQLError, apsw.ConstraintError) as error:
+                raise Refused(f"A statement failed in {self.path.name}: {error}.") from error
+
         def run() -> T:
-            with open_database(self.path, write=not self.task.dry_run, busy_timeout=BUSY_TIMEOUT) as connection:
-                try:
-                    return work(connection)
-                except (apsw.SQLError, apsw.ConstraintError) as error:
-                    raise Refused(f"A statement failed in {self.path.name}: {error}.") from error
+            if self.task.dry_run:
+                return read_database(self.path, explained, timeout=BUSY_TIMEOUT)
+            with open_for_writing(self.path, busy_timeout=BUSY_TIMEOUT) as connection:
+                return explained(connection)
 
         return await asyncio.to_thread(run)
 

@@ -14,7 +14,8 @@ def open_database(url: str, *, create: bool = False, durable: bool = True) -> Ab
     """Open the database at Prisma's `DATABASE_URL`. Raises MatriarchError.
 
     `create` creates a missing PostgreSQL database. A missing SQLite file reads as empty until a deploy creates it.
-    A temporary SQLite copy need not be `durable`: its first commit would wait until the whole file is on disk.
+    A temporary SQLite copy need not be `durable`: its first commit would wait until the whole file is on disk. Only
+    such a copy can be changed without the deploy lock.
     """
     if is_sqlite_url(url):
         from matriarch.migrations.drivers.sqlite import open_sqlite

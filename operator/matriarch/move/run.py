@@ -157,7 +157,7 @@ class _Move:
         else:
             present = any(table.checksum.rows for table in result.tables)
             result.outcome = Outcome.ALREADY_MOVED if present and not pending else Outcome.MOVED
-        result.source_changed = self.source.release_snapshot()
+        result.source_changed = self.source.has_changed()
         return result
 
     @contextmanager

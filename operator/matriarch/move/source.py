@@ -1,11 +1,14 @@
-"""Read one consistent snapshot of a SQLite database. The file is opened read-only."""
+"""Read one consistent snapshot of a SQLite database.
+
+A move takes long, so it reads a private copy. Commits then neither wait for it nor pile up in the WAL.
+"""
 
 from __future__ import annotations
 
 import codecs
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -13,18 +16,20 @@ from typing import Any, Literal
 
 import apsw
 
-from matriarch.common.database_url import require_file
+from matriarch.backup.sqlite.live_copy import copy_database
+from matriarch.backup.sqlite.scratch import Scratch, scratch_database
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.move.findings import Key
 from matriarch.move.values import InvalidText, LargeValue, invalid_utf8
 from matriarch.postgres.sql import quote
-from matriarch.sql.sqlite.database import translate_errors
-from matriarch.sql.sqlite.integrity import check_length, page_faults
+from matriarch.sql.sqlite.database import access_advice
+from matriarch.sql.sqlite.integrity import page_faults
+from matriarch.sql.sqlite.live_file import Version, read_version
 
 Row = tuple[Any, ...]
 
-_BUSY_TIMEOUT_MILLISECONDS = 30_000
 _CACHE_KIB = 16 * 1024
 _VALUE_OVERHEAD = 32  # bytes added to the size of each value, so that a batch of tiny values is bounded too
 _LARGE_BYTES = 4 << 20  # A longer value is read in pieces.
@@ -61,23 +66,26 @@ class SourceTable:
 @contextmanager
 def open_source(path: Path) -> Iterator[Source]:
     """Hold a snapshot for the duration of the block. SQLite errors in the block become MatriarchErrors."""
-    try:
-        require_file(path)
-    except OSError as error:
-        raise Refused(f"Cannot read {path}: {error.strerror}.", reason=Reason.SOURCE_UNAVAILABLE) from None
-    try:
-        connection = apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READONLY)
+    with ExitStack() as cleanup:
+        copy = cleanup.enter_context(scratch_database())
         try:
-            source = Source(connection)
+            source = _take_snapshot(path, copy)
             if not source.read_tables():
                 raise Refused(f"{path} has no tables. Check the path.", reason=Reason.BAD_SPEC)
-            with translate_errors(path):
-                check_length(connection, path)
             yield source
+        except apsw.Error as error:
+            raise _explain(error, path) from error
         finally:
-            connection.close(force=True)
-    except apsw.Error as error:
-        raise _explain(error, path) from error
+            cleanup.close()  # The block's other errors are not about the copy, so it must not translate them.
+
+
+def _take_snapshot(path: Path, copy: Scratch) -> Source:
+    try:
+        version = copy_database(path, copy, StopFlag()).version
+    except OSError as error:
+        message = f"Cannot read {path}: {error.strerror}. {access_advice(path)}"
+        raise Refused(message, reason=Reason.SOURCE_UNAVAILABLE) from None
+    return Source(copy.open(None), path, version)
 
 
 def _explain(error: apsw.Error, path: Path) -> MatriarchError:
@@ -90,28 +98,30 @@ def _explain(error: apsw.Error, path: Path) -> MatriarchError:
             f"{path} is locked by another process. Stop the application, then run the move again.",
             reason=Reason.SOURCE_UNAVAILABLE,
         )
-    return Refused(f"Cannot read {path}: {error}.", reason=Reason.SOURCE_UNAVAILABLE)
+    advice = f" {access_advice(path)}" if isinstance(error, apsw.CantOpenError) else ""
+    return Refused(f"Cannot read {path}: {error}.{advice}", reason=Reason.SOURCE_UNAVAILABLE)
 
 
 class Source:
-    def __init__(self, connection: apsw.Connection) -> None:
+    def __init__(self, connection: apsw.Connection, path: Path, version: Version) -> None:
+        """`connection` reads a private copy, which was made of this `version` of the file."""
         self._connection = connection
-        connection.set_busy_timeout(_BUSY_TIMEOUT_MILLISECONDS)
+        self._path = path
+        self._version = version
         connection.execute(f"PRAGMA cache_size = -{_CACHE_KIB}; BEGIN")
-        self._data_version = self._value("PRAGMA data_version")  # This first read starts the snapshot.
         self._encoding: str = self._value("PRAGMA encoding")
 
     def interrupt(self) -> None:
         """Abort the query that another thread is running."""
         self._connection.interrupt()
 
-    def release_snapshot(self) -> bool:
-        """End the snapshot, and return whether another connection has committed since it began."""
-        self._connection.execute("COMMIT")
+    def has_changed(self) -> bool:
+        """Return whether the file has been written to since the snapshot, or is being written to."""
         try:
-            return bool(self._value("PRAGMA data_version") != self._data_version)
-        except apsw.BusyError:  # A writer has taken the lock.
+            current = read_version(self._path)
+        except (MatriarchError, apsw.Error, OSError):
             return True
+        return current.has_writer or not current.has_same_commits(self._version)
 
     def check_pages(self, tables: Sequence[SourceTable]) -> None:
         """Raise CorruptError if a table has a damaged page. A query can skip or repeat its rows without an error."""

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.sqlite.pages import Base, Chain, ChangeSet, IdleRecord, choose_state
-from matriarch.decide.sqlite.scan_pace import ScanCost, blocks_too_long, seconds_between_scans
+from matriarch.decide.sqlite.scan_pace import ScanCost, seconds_between_scans
 
 START = datetime(2026, 3, 1, tzinfo=UTC)
 
@@ -81,10 +81,5 @@ def test_lost_change_sets_never_change_the_result_silently(is_kept, target):
 
 @pytest.mark.parametrize(("cpu", "blocked", "scanners", "expected"), [(2, 0, 1, 40), (2, 0, 2, 80), (0.5, 0.6, 1, 60)])
 def test_scans_stay_within_their_budget(cpu, blocked, scanners, expected):
-    cost = ScanCost(cpu_seconds=cpu, blocked_seconds=blocked, file_bytes=0)
+    cost = ScanCost(cpu_seconds=cpu, blocked_seconds=blocked)
     assert seconds_between_scans(cost, scanners) == pytest.approx(expected)
-
-
-@pytest.mark.parametrize(("cpu", "file_bytes", "expected"), [(0.9, 1000, False), (1.1, 1000, True), (1.1, 400, False)])
-def test_only_a_large_file_blocks_too_long(cpu, file_bytes, expected):
-    assert blocks_too_long(ScanCost(cpu_seconds=cpu, blocked_seconds=9, file_bytes=1000), file_bytes) == expected

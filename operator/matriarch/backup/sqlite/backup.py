@@ -1,8 +1,7 @@
 """Back up a SQLite database as a file.
 
-SQLite's backup API copies the database in one step, within one read transaction, so a busy writer cannot make it start
-over. The copy is checked while it is compressed, encrypted and uploaded. The stored object is then read back and
-compared by its SHA-256, and the manifest is written last.
+A private copy of the database is checked while it is compressed, encrypted and uploaded. The stored object is then read
+back and compared by its SHA-256, and the manifest is written last.
 """
 
 from __future__ import annotations
@@ -19,6 +18,7 @@ import apsw
 
 from matriarch import __version__
 from matriarch.backup.sqlite import identity
+from matriarch.backup.sqlite.live_copy import copy_database
 from matriarch.backup.sqlite.scratch import Scratch, scratch_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -37,6 +37,7 @@ from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import PART_OF_MANY, ObjectExists, Store, clock_warnings
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_length, require_intact
+from matriarch.sql.sqlite.reading import read_database
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,12 +72,8 @@ def backup(request: BackupRequest) -> OpenedManifest:
     started = names.timestamp(datetime.now(UTC))
     with scratch_database(request.scratch) as copy:
         request.tracker.step("Copying")
-        with database.open_database(request.path, stop=request.stop) as source:
-            source.execute("BEGIN")
-            tables = database.table_names(source)  # starts the read transaction
-            check_length(source, request.path)
-            with database.translate_errors(copy.description), copy.writer.backup("main", source, "main") as copying:
-                copying.step(-1)
+        with database.translate_errors(request.path):
+            tables = copy_database(request.path, copy, request.stop).tables
         request.stop.check()
         ownership.claim(store, request.cluster, ownership.sqlite_identifier(request.cluster), started, sqlite=True)
         if request.cluster is None and not request.same_database:
@@ -90,10 +87,12 @@ def check_preconditions(request: BackupRequest) -> None:
     _check_task(request)
     request.store.check()
     clock_warnings(request.store)
-    with database.open_database(request.path, stop=request.stop) as source:
-        source.execute("BEGIN")
-        tables = database.table_names(source)
+
+    def read_tables(source: apsw.Connection) -> list[str]:
         check_length(source, request.path)
+        return database.table_names(source)
+
+    tables = read_database(request.path, read_tables, stop=request.stop)
     ownership.check_claim(request.store, ownership.sqlite_identifier(request.cluster))
     _require_same_database(request, tables)
 

@@ -8,13 +8,14 @@ from pathlib import Path
 import apsw
 
 from matriarch.backup.sqlite import restore
+from matriarch.backup.sqlite.live_copy import copy_database
 from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker
 from matriarch.postgres.sql import quote
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.stores.base import Store
-from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.database import translate_errors
 from matriarch.sql.sqlite.rows import RowSum, exact_values
 
 
@@ -25,10 +26,10 @@ class _Contents:
 
 
 def compare(store: Store, opened: OpenedManifest, path: Path, tracker: ProgressTracker, stop: StopFlag) -> list[str]:
-    """Return a description of each difference. The live database is read in one transaction."""
-    with database.open_database(path, stop=stop) as connection:
-        connection.execute("BEGIN")
-        live = _read_contents(connection, tracker)
+    """Return a description of each difference. The live database is compared as of one moment."""
+    with scratch_database() as copy, translate_errors(path):
+        copy_database(path, copy, stop)
+        live = _read_contents(copy.open(stop), tracker)
     with scratch_database() as copy:
         restore.download(store, opened, copy.file, tracker, stop)
         stored = _read_contents(copy.open(stop), tracker)

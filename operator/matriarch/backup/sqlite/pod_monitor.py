@@ -26,6 +26,7 @@ from matriarch.decide.sqlite.report import Fault, Report
 from matriarch.jobs.litestream import PAGES_RUN_FOLDER, RUN_FOLDER
 from matriarch.sql.sqlite import check_request, database
 from matriarch.sql.sqlite.integrity import check_integrity, check_length, require_intact
+from matriarch.sql.sqlite.reading import Snapshot, read_snapshot
 
 log = logging.getLogger(__name__)
 
@@ -91,23 +92,36 @@ class Monitor:
         started = time.monotonic()
         writes = _last_writes(self.path)
         request = check_request.requested_at(self.path)
+
+        def has_index_mismatch(snapshot: Snapshot) -> bool:
+            connection = snapshot.connection
+            connection.drop_modules(None)  # virtual tables may need the application's tokenizer
+            check_length(connection, self.path)
+            require_intact(connection, self.path, quick=True)
+            # Only the slower check compares the indexes, where the requester may have found the damage.
+            return request is not None and bool(check_integrity(connection).faults)
+
         try:
-            with (
-                maintenance_lock(self.path, self.stop, timeout=0),
-                database.open_database(self.path, stop=self.stop, busy_timeout=BUSY_TIMEOUT) as connection,
-            ):
+            with maintenance_lock(self.path, self.stop, timeout=0), database.translate_errors(self.path):
                 try:
-                    connection.drop_modules(None)  # virtual tables may need the application's tokenizer
-                    connection.execute("BEGIN")
-                    check_length(connection, self.path)
-                    require_intact(connection, self.path, quick=True)
-                    # Only the slower check compares the indexes, where the requester may have found the damage.
-                    index_mismatch = request is not None and bool(check_integrity(connection).faults)
+                    index_mismatch = read_snapshot(
+                        self.path,
+                        has_index_mismatch,
+                        stop=self.stop,
+                        timeout=BUSY_TIMEOUT,
+                        may_block=False,
+                        is_tolerable=lambda is_mismatch: not is_mismatch,
+                    )
                 except apsw.BusyError:
                     return
         except MatriarchError as error:
             reason = getattr(error, "reason", "")
             if reason in (Reason.DATABASE_IN_USE, Reason.CANCELLED):
+                return
+            if reason == Reason.SOURCE_CHANGED:  # The application has left WAL mode, and is busy.
+                self._checked_inode = inode
+                self._checked_request = request
+                self._next_check = self._next_check_if_changed = time.monotonic() + RECHECK_INTERVAL
                 return
             if reason == Reason.DATABASE_CORRUPT:
                 fault = Fault(reason="DatabaseCorrupt", message=f"{error} {_RESTORE}")
@@ -132,7 +146,7 @@ class Monitor:
 
 
 def _last_writes(path: Path) -> tuple[int, int]:
-    """Return the modification times of the file and its WAL. An empty WAL is ignored: the check itself creates one."""
+    """Return the modification times of the file and its WAL. An empty WAL is ignored: any reader may create one."""
     wal_written = 0
     with contextlib.suppress(FileNotFoundError):
         wal = Path(f"{path}-wal").stat()

@@ -17,7 +17,7 @@ from pathlib import Path
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.sql.sqlite.database import open_database, translate_errors
+from matriarch.sql.sqlite.database import open_for_writing, translate_errors
 
 
 def create_database(path: Path) -> None:
@@ -41,7 +41,7 @@ def share(path: Path) -> None:
         for entry, mode in ((path.parent, 0o777), (path, 0o666)):
             if entry.stat().st_uid == os.geteuid():
                 entry.chmod(mode)
-    with open_database(path, write=True) as connection:
+    with open_for_writing(path) as connection:
         connection.execute("PRAGMA journal_mode = WAL").fetchall()
 
 

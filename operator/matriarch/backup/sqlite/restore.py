@@ -34,6 +34,7 @@ from matriarch.repository.pipeline import unpack
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import require_intact
+from matriarch.sql.sqlite.reading import read_database
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -190,13 +191,11 @@ def check_target(path: Path, task: RestoreTask) -> None:
         if not path.is_file():
             raise Refused(f"{path} is not a file. Name the database file to restore.", reason=Reason.BAD_SPEC)
         in_use.require_unused(path)
-        if task.mode == "new" and path.stat().st_size:
-            with database.open_database(path) as connection:
-                if not database.is_empty(connection):
-                    raise Refused(
-                        f"{path} already holds a database. Restore in place, or to another file.",
-                        reason=Reason.TARGET_NOT_EMPTY,
-                    )
+        if task.mode == "new" and path.stat().st_size and not read_database(path, database.is_empty):
+            raise Refused(
+                f"{path} already holds a database. Restore in place, or to another file.",
+                reason=Reason.TARGET_NOT_EMPTY,
+            )
 
 
 @contextlib.contextmanager

@@ -37,12 +37,15 @@ class Scratch:
 
     file: IO[bytes]
     writer: apsw.Connection
+    folder: Path
     description: str
     _name: str
     _cleanup: contextlib.ExitStack
 
-    def open(self, stop: StopFlag) -> apsw.Connection:
-        return self._cleanup.enter_context(contextlib.closing(open_copy(Path(self._name), stop, vfs=self._name)))
+    def open(self, stop: StopFlag | None) -> apsw.Connection:
+        connection = open_copy(Path(self._name), stop, vfs=self._name)
+        self._cleanup.callback(connection.close, force=True)
+        return connection
 
 
 @contextlib.contextmanager
@@ -60,4 +63,4 @@ def scratch_database(folder: Path | None = None) -> Iterator[Scratch]:
             writer.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
         finally:
             Path(name).unlink()
-        yield Scratch(file, writer, description, name, cleanup)
+        yield Scratch(file, writer, folder, description, name, cleanup)

@@ -31,7 +31,7 @@ from matriarch.postgres.sql import quote
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.stores.base import Store
-from matriarch.sql.sqlite.database import open_database, translate_errors
+from matriarch.sql.sqlite.database import open_for_writing, translate_errors
 from matriarch.sql.sqlite.rows import RowSum, exact_values
 
 # ruff: noqa: S608 - every interpolated name is quoted
@@ -91,7 +91,7 @@ def copy_tables(
     """Copy the task's tables from the private file `restored`."""
     if not task.into_schema or prefixed_name(task.into_schema, "").lower().startswith(("sqlite_", "_matriarch_")):
         raise Refused("The prefix cannot be empty, sqlite or _matriarch.", reason=Reason.BAD_SPEC)
-    with open_database(path, write=True) as connection, maintenance_lock(path.resolve(), stop, _LOCK_TIMEOUT):
+    with open_for_writing(path) as connection, maintenance_lock(path.resolve(), stop, _LOCK_TIMEOUT):
         # Otherwise a rename checks all views, and fails on one whose table was dropped.
         connection.execute("PRAGMA legacy_alter_table = ON")
         connection.execute("ATTACH ? AS backup", (str(restored),))

@@ -17,18 +17,21 @@ from matriarch.cli.serve.database import DataCheck, Probe, node, refuse_options
 from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
-from matriarch.insights.sqlite.reader import Reader, sidecar_path
+from matriarch.insights.sqlite.reader import Reader
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_integrity, check_length
+from matriarch.sql.sqlite.live_file import sidecar_path
+from matriarch.sql.sqlite.reading import read_database
 from matriarch.web import models
 
 BUSY_TIMEOUT = 3.0  # seconds
 CHECK_TIMEOUT = 10.0  # seconds
 MAX_CHECKED_BYTES = 256 << 20  # A larger file is checked by its backups and by `maintain`.
 READERS_TIMEOUT = 30.0  # seconds; longer than any request
+_SIZE = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
 
 
 class SqliteDatabase:
@@ -58,8 +61,8 @@ class SqliteDatabase:
         return await in_thread(self._probe)
 
     def _probe(self) -> Probe:
-        with database.open_database(self._path, busy_timeout=BUSY_TIMEOUT) as connection:
-            size = connection.execute("SELECT page_count * page_size FROM pragma_page_count, pragma_page_size").get
+        size = read_database(self._path, lambda connection: connection.execute(_SIZE).get, timeout=BUSY_TIMEOUT)
+        with database.translate_errors(self._path):
             volume = shutil.disk_usage(self._path)
         storage: models.Storage = {"volumeBytes": volume.total, "databaseBytes": size, "freeBytes": volume.free}
         return Probe(apsw.sqlite_lib_version(), [node(self._path.name, "master-1", "primary")], storage)

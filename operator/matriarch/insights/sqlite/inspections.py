@@ -13,9 +13,10 @@ from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.files import file_size
 from matriarch.insights.sqlite import collectors
 from matriarch.insights.sqlite.processes import list_processes
-from matriarch.insights.sqlite.reader import Reader, sidecar_path
+from matriarch.insights.sqlite.reader import Reader
 from matriarch.reports.insights import Inspection, Topic, Value
 from matriarch.sql.sqlite.integrity import check_integrity, check_length
+from matriarch.sql.sqlite.live_file import sidecar_path
 
 MAX_ROWS = 200
 

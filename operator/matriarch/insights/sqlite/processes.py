@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from matriarch.insights.sqlite.reader import sidecar_path
+from matriarch.sql.sqlite.live_file import sidecar_path
 
 _WAL_WRITE_BYTE, _WAL_READ_BYTES = 120, range(123, 128)  # in the -shm file
 _LOCK = re.compile(r"^\d+: POSIX +ADVISORY +(READ|WRITE) +(\d+) \w+:\w+:(\d+) (\d+) (\d+)$", re.MULTILINE)

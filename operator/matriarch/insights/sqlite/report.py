@@ -10,8 +10,9 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.files import file_size
 from matriarch.insights.sqlite import collectors, rules
 from matriarch.insights.sqlite.advisor import Advice, advise
-from matriarch.insights.sqlite.reader import Reader, sidecar_path
+from matriarch.insights.sqlite.reader import Reader
 from matriarch.reports.insights import Finding, Report, SkippedCheck
+from matriarch.sql.sqlite.live_file import sidecar_path
 
 MAX_FINDINGS = 200
 _MAX_LISTED_TABLES = 20

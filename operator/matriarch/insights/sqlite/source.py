@@ -15,9 +15,10 @@ from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.files import file_size
 from matriarch.common.reasons import Reason
 from matriarch.insights.history import HistoryStore
-from matriarch.insights.sqlite.reader import Reader, sidecar_path
+from matriarch.insights.sqlite.reader import Reader
 from matriarch.reports.activity import Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.reports.insights import History, Inspection, MetricPoint, Report, Topic
+from matriarch.sql.sqlite.live_file import sidecar_path
 
 if TYPE_CHECKING:
     from matriarch.reports.forecast import Forecasts

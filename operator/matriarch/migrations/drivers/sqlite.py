@@ -45,6 +45,8 @@ from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.statements import Statement
 from matriarch.migrations.steps import StatementGroup
 from matriarch.postgres.sql import quote
+from matriarch.sql.sqlite.database import access_advice, require_writable
+from matriarch.sql.sqlite.reading import read_snapshot
 
 T = TypeVar("T")
 
@@ -90,7 +92,11 @@ async def open_sqlite(path: Path, *, durable: bool = True) -> AsyncIterator[Sqli
 
 
 class SqliteDatabase:
-    """A SQLite file. A file that does not exist reads as empty, and is created when the deploy lock is taken."""
+    """A SQLite file. A file that does not exist reads as empty, and is created when the deploy lock is taken.
+
+    Until then, an application's database is only read, and is open only during a query. A temporary copy, which is not
+    `durable`, is open for writing from the start.
+    """
 
     engine: Engine = "sqlite"
     schema = ""
@@ -106,7 +112,9 @@ class SqliteDatabase:
         self._has_settings = False  # a migration has changed the connection
         self._is_watching = False
         with self._translate_errors():
-            self._connection = self._connect(str(path) if path.exists() else ":memory:")
+            exists = path.exists()
+            self._only_reads = exists and durable
+            self._connection = self._connect(str(path) if exists and not durable else ":memory:")
         self._tracker = LineageTracker(self._connection)
 
     def _connect(self, name: str) -> apsw.Connection:
@@ -140,8 +148,10 @@ class SqliteDatabase:
         with self._translate_errors():
             self._connection.close()
             create_if_missing(self._path)
+            require_writable(self._path)
             self._connection = self._tracker.connection = self._connect(str(self._path))
         self._has_settings = False
+        self._only_reads = False
 
     async def reset_session(self) -> None:
         if self._has_settings:
@@ -157,6 +167,8 @@ class SqliteDatabase:
         return self._tracker.emptied_tables()
 
     async def value_reader(self) -> SqliteValueReader:
+        if self._only_reads:  # Values are compared only in copies.
+            self._reconnect()
         tracker = self._tracker if self._is_watching else None
         return SqliteValueReader(self._connection, await self._tables_with_own_data(), tracker)
 
@@ -261,15 +273,15 @@ class SqliteDatabase:
                 self._connection.execute("ROLLBACK")
 
     async def read_tables(self) -> tuple[Table, ...]:
-        def read(name: str) -> Table:
+        def read(connection: apsw.Connection, name: str) -> Table:
             table = Table("", name, ())
             with contextlib.suppress(apsw.SQLError):  # a virtual table whose module is not loaded
-                columns = self._connection.execute("SELECT name FROM pragma_table_info(?)", (name,))
+                columns = connection.execute("SELECT name FROM pragma_table_info(?)", (name,))
                 table = replace(table, columns=tuple(Column(str(column)) for (column,) in columns))
             return table
 
         names = await self._table_names()
-        return await self._in_thread(lambda: tuple(map(read, names)))
+        return await self._with_connection(lambda connection: tuple(read(connection, name) for name in names))
 
     async def _table_names(self) -> list[str]:
         return [name for (name,) in await self._query(_TABLES) if name not in HISTORY_TABLES.values()]
@@ -307,7 +319,15 @@ class SqliteDatabase:
             self._connection.config(apsw.SQLITE_DBCONFIG_RESET_DATABASE, 0)
 
     async def _query(self, sql: str, *arguments: str) -> list[Any]:
-        return await self._in_thread(lambda: self._connection.execute(sql, arguments).fetchall())
+        return await self._with_connection(lambda connection: connection.execute(sql, arguments).fetchall())
+
+    async def _with_connection(self, work: Callable[[apsw.Connection], T]) -> T:
+        if not self._only_reads:
+            return await self._in_thread(lambda: work(self._connection))
+        timeout = self._timeouts.lock
+        return await self._in_thread(
+            lambda: read_snapshot(self._path, lambda snapshot: work(snapshot.connection), timeout=timeout)
+        )
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         """Run `work` in a thread. On cancellation, interrupt its statement and wait for the rollback."""
@@ -331,8 +351,10 @@ class SqliteDatabase:
                 reason=MigrationReason.DATABASE_UNAVAILABLE,
             ) from error
         except (apsw.Error, OSError) as error:
+            is_denied = isinstance(error, apsw.CantOpenError | PermissionError)
+            advice = access_advice(self._path) if is_denied else "Check the path and its permissions."
             raise Refused(
-                f"Cannot use the SQLite database {self._path}: {error}. Check the path and its permissions.",
+                f"Cannot use the SQLite database {self._path}: {error}. {advice}",
                 reason=MigrationReason.DATABASE_REFUSED,
             ) from error
 

@@ -250,7 +250,7 @@ async def _watch_copy(copy: Copy) -> Callable[[], Awaitable[bool]]:
         return had_session
 
     # In WAL mode, even a reader creates files beside the database, which changes the folder's modification time.
-    async with open_database(copy.url) as database:
+    async with open_database(copy.url, durable=False) as database:
         await database.query("PRAGMA journal_mode = WAL")
     folder = sqlite_path(copy.url).parent
     os.utime(folder, (0, 0))
@@ -266,7 +266,7 @@ async def _unreadable_history(copy: Copy, tool: KnownTool) -> AsyncIterator[bool
     """Rename a column of the tool's history during the block. Yield whether the copy has that history."""
 
     async def rename(old: str, new: str) -> bool:
-        async with open_database(copy.url) as database:
+        async with open_database(copy.url, durable=False) as database:
             tables = [
                 quote(*filter(None, (table.schema, table.name)))
                 for table in await database.read_tables()

@@ -1,9 +1,11 @@
-"""Open SQLite databases safely, explain their errors and count their rows."""
+"""Open SQLite databases, explain their errors and count their rows. `reading` reads an application's database."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import os
+import pwd
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -44,9 +46,7 @@ def translate_errors(what: Path | str) -> Iterator[None]:
         ) from None
     except (apsw.CantOpenError, apsw.ReadOnlyError, apsw.PermissionsError, PermissionError) as error:
         raise Refused(
-            f"Cannot access {what}: {error}. Check the permissions of the file and its directory; in WAL mode, even "
-            "a reader must be able to create files there.",
-            reason=Reason.PERMISSION_DENIED,
+            f"Cannot access {what}: {error}. {access_advice(what)}", reason=Reason.PERMISSION_DENIED
         ) from None
     except (apsw.Error, OSError, UnicodeError) as error:
         if isinstance(error, apsw.FullError) or getattr(error, "errno", None) in (errno.ENOSPC, errno.EDQUOT):
@@ -54,25 +54,39 @@ def translate_errors(what: Path | str) -> Iterator[None]:
         raise Unavailable(f"Cannot use {what}: {error}.", reason=Reason.SOURCE_UNAVAILABLE) from error
 
 
+def access_advice(what: Path | str) -> str:
+    """Name the user who can access a database: its owner, or that of the directory which hides it."""
+    advice = "Check the permissions of the file and its directory."
+    if not isinstance(what, Path):
+        return advice
+    visible = next(entry for entry in (what, *what.absolute().parents) if os.access(entry, os.F_OK))
+    owner = visible.stat().st_uid
+    if owner == os.geteuid():
+        return advice
+    try:
+        user = pwd.getpwuid(owner).pw_name
+    except KeyError:
+        user = str(owner)
+    return f"Run this as user {user}, who owns {visible}."
+
+
+def require_writable(path: Path) -> None:
+    """Raise PermissionError. SQLite would open the file read-only, and leave -wal and -shm files of this user."""
+    if not os.access(path, os.W_OK):
+        raise PermissionError("it is write-protected")
+
+
 @contextlib.contextmanager
-def open_database(
-    path: Path, *, write: bool = False, stop: StopFlag | None = None, busy_timeout: float = BUSY_TIMEOUT
-) -> Iterator[apsw.Connection]:
+def open_for_writing(path: Path, *, busy_timeout: float = BUSY_TIMEOUT) -> Iterator[apsw.Connection]:
     """Open an existing database, and close it afterwards. A missing file is never created.
 
-    Errors that leave the block are translated by `translate_errors`. `stop` interrupts running statements.
+    Errors that leave the block are translated by `translate_errors`.
     """
     with translate_errors(path):
         require_file(path)
-        had_wal = Path(f"{path.resolve()}-wal").exists()
-        # A read-only connection could neither roll back a crashed transaction nor remove the -wal and -shm files
-        # that it creates. SQLite falls back to read-only if the file is write-protected.
+        require_writable(path)
         with contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as connection:
             connection.set_busy_timeout(round(busy_timeout * 1000))
-            interrupt_on(connection, stop)
-            if not write:
-                connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, int(had_wal))  # leave the files as they were
-                connection.execute("PRAGMA query_only = ON")
             yield connection
 
 

@@ -32,7 +32,8 @@ from matriarch.common.logs import configure_logging
 from matriarch.decide.sqlite.litestream import ShippingState
 from matriarch.jobs.litestream import PROGRAM, RUN_FOLDER, SPEC_VARIABLE, ShippingSpec
 from matriarch.repository.names import timestamp
-from matriarch.sql.sqlite.database import open_database
+from matriarch.sql.sqlite.database import open_for_writing
+from matriarch.sql.sqlite.reading import read_database
 
 log = logging.getLogger(__name__)
 
@@ -128,7 +129,7 @@ class Sidecar:
         if time.monotonic() < self._next_heartbeat:
             return
         with contextlib.suppress(MatriarchError):  # the application is writing; the next sync tries again
-            with open_database(self._database, write=True, busy_timeout=1.0) as db:
+            with open_for_writing(self._database, busy_timeout=1.0) as db:
                 db.execute("INSERT INTO _litestream_seq VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET seq = seq + 1")
             self._next_heartbeat = time.monotonic() + HEARTBEAT_SECONDS
 
@@ -159,8 +160,7 @@ def request_sync(control_socket: Path, database: Path) -> None:
 
 def _require_same_page_size(database: Path) -> None:
     """Raise Refused if the page size has changed. Litestream would continue, but could not restore what it ships."""
-    with open_database(database) as connection:
-        size = str(connection.execute("PRAGMA page_size").get)
+    size = str(read_database(database, lambda connection: connection.pragma("page_size")))
     record = database.with_name(f".{database.name}-litestream.page-size")
     shipped = record.read_text() if record.exists() else ""
     if not shipped:

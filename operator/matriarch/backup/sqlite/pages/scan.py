@@ -2,6 +2,7 @@
 
 SQLite's backup API copies a consistent snapshot into a sink that hashes each page and keeps only the changed ones. The
 pages are those that an ordinary backup would have, whatever the journal mode. The database is open only during a scan.
+Hashing takes too long to block commits for it, so a database with a rollback journal is copied first.
 """
 
 from __future__ import annotations
@@ -17,15 +18,20 @@ from typing import IO, Any
 
 import apsw
 
+from matriarch.backup.sqlite.live_copy import copy_database
 from matriarch.backup.sqlite.pages.change_set import NUMBER
 from matriarch.backup.sqlite.pages.hashes import PageHashes
+from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.bookkeeping_tables import is_bookkeeping
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.decide.sqlite.scan_pace import ScanCost, blocks_too_long
+from matriarch.decide.sqlite.scan_pace import ScanCost
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_length
+from matriarch.sql.sqlite.live_file import read_version
+from matriarch.sql.sqlite.read_only_vfs import UnsharedFile
+from matriarch.sql.sqlite.reading import Snapshot, read_snapshot
 
 SETTLE_SECONDS = 10.0
 """A commit becomes visible only after its sync, some time after it changed the file. File times are coarse too."""
@@ -78,45 +84,42 @@ class Scan:
     cost: ScanCost
 
 
-def scan(path: Path, known: PageHashes, changed: IO[bytes], last_cost: ScanCost | None, stop: StopFlag) -> Scan:
+def scan(path: Path, known: PageHashes, changed: IO[bytes], stop: StopFlag) -> Scan:
     """Write the pages that differ from `known` to `changed`, each after its number.
 
     Raises Refused (WalModeRequired) if the scan would block writers for too long, and Corrupt for a damaged database.
     """
     began = datetime.now(UTC)
     cpu_start = time.thread_time()
-    with database.open_database(path, stop=stop) as source:
-        source.execute("BEGIN")
-        database.is_empty(source)  # starts the read transaction
-        snapshot_time = _next_millisecond(datetime.now(UTC))
-        lock_start = time.monotonic()
-        blocks_writers = source.pragma("journal_mode") != "wal"
+
+    def read_pages(source: apsw.Connection, snapshot_time: datetime, blocked_seconds: float) -> Scan:
+        changed.seek(0)
+        changed.truncate()  # An earlier attempt may have written some.
         page_size = source.pragma("page_size")
-        file_bytes = source.pragma("page_count") * page_size
-        if blocks_writers and last_cost is not None and blocks_too_long(last_cost, file_bytes):
-            raise Refused(
-                f"{path} is too large for continuous backups with a rollback journal: writers would wait for over a "
-                "second at each scan. Run `PRAGMA journal_mode = WAL` on it once.",
-                reason=Reason.WAL_MODE_REQUIRED,
-            )
-        check_length(source, path)
         counts = database.row_counts(source)
         sink = _Sink(known.copy(), page_size, changed, stop)
         _copy(source, sink)
-    sink.finish(path)
-    return Scan(
-        began=began,
-        time=snapshot_time,
-        hashes=sink.hashes,
-        page_size=page_size,
-        rows=sum(counts.values()),
-        bookkeeping_rows=sum(rows for table, rows in counts.items() if is_bookkeeping(table)),
-        cost=ScanCost(
-            cpu_seconds=time.thread_time() - cpu_start,
-            blocked_seconds=time.monotonic() - lock_start if blocks_writers else 0.0,
-            file_bytes=file_bytes,
-        ),
-    )
+        sink.finish(path)
+        return Scan(
+            began=began,
+            time=_next_millisecond(snapshot_time),
+            hashes=sink.hashes,
+            page_size=page_size,
+            rows=sum(counts.values()),
+            bookkeeping_rows=sum(rows for table, rows in counts.items() if is_bookkeeping(table)),
+            cost=ScanCost(cpu_seconds=time.thread_time() - cpu_start, blocked_seconds=blocked_seconds),
+        )
+
+    def read_in_place(snapshot: Snapshot) -> Scan:
+        check_length(snapshot.connection, path)
+        return read_pages(snapshot.connection, snapshot.time, 0.0)
+
+    with database.translate_errors(path):
+        if read_version(path).uses_wal:
+            return read_snapshot(path, read_in_place, stop=stop, may_block=False)
+    with scratch_database() as copy, database.translate_errors(path):
+        copied = copy_database(path, copy, stop)
+        return read_pages(copy.open(stop), copied.time, copied.blocked_seconds)
 
 
 def _next_millisecond(moment: datetime) -> datetime:
@@ -157,7 +160,7 @@ class _SinkVfs(apsw.VFS):
 
 
 # ruff: noqa: N802 - SQLite names the methods of a file
-class _Sink:
+class _Sink(UnsharedFile):
     """The destination of the backup API, which writes each page once and reads none back."""
 
     def __init__(self, hashes: PageHashes, page_size: int, changed: IO[bytes], stop: StopFlag) -> None:
@@ -204,27 +207,3 @@ class _Sink:
 
     def xTruncate(self, size: int) -> None:
         self._size = size
-
-    def xSectorSize(self) -> int:
-        return 512
-
-    def xDeviceCharacteristics(self) -> int:
-        return 0
-
-    def xCheckReservedLock(self) -> bool:
-        return False
-
-    def xFileControl(self, operation: int, pointer: int) -> bool:
-        return False
-
-    def xLock(self, level: int) -> None:
-        pass
-
-    def xUnlock(self, level: int) -> None:
-        pass
-
-    def xSync(self, flags: int) -> None:
-        pass
-
-    def xClose(self) -> None:
-        pass

@@ -204,9 +204,9 @@ class Shipper:
                 # A scan that fails may have cost as much as one that succeeds.
                 cpu_start = time.thread_time()
                 try:
-                    result = scan(self._path, writer.hashes, pages, self._cost, self._stop)
+                    result = scan(self._path, writer.hashes, pages, self._stop)
                 except MatriarchError:
-                    spent = ScanCost(cpu_seconds=time.thread_time() - cpu_start, blocked_seconds=0, file_bytes=0)
+                    spent = ScanCost(cpu_seconds=time.thread_time() - cpu_start, blocked_seconds=0)
                     self._next_scan = start + seconds_between_scans(spent, self._scanners)
                     raise
             self._cost = result.cost

@@ -166,10 +166,11 @@ class FileBackups:
 
     def _live_tables(self) -> frozenset[str]:
         from matriarch.sql.sqlite import database
+        from matriarch.sql.sqlite.reading import read_database
 
         if self._may_open:
-            with contextlib.suppress(MatriarchError), database.open_database(self._path) as connection:
-                return _distinctive(database.table_names(connection))
+            with contextlib.suppress(MatriarchError):
+                return _distinctive(read_database(self._path, database.table_names))
         return frozenset()
 
 

@@ -32,6 +32,7 @@ from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_reader import require_engine
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
+from matriarch.sql.sqlite.reading import read_database
 
 _NO_KEY = """\
 Backups are encrypted, and no key was given. If you have no key yet, run `matriarch init`, or create one:
@@ -143,10 +144,9 @@ def _replaces_data(opened: OpenedManifest, path: Path, options: RestoreOptions) 
             return False
         _check_unused(path, is_preview=options.dry_run)
     try:
-        with database.open_database(path) as connection:
-            if database.is_empty(connection):
-                return False
-            tables = database.table_names(connection)
+        if read_database(path, database.is_empty):
+            return False
+        tables = read_database(path, database.table_names)
     except Corrupt:
         tables = []
     if not options.in_place and not identity.is_same_database(opened, path, tables):
