@@ -8,8 +8,8 @@ import shutil
 from dataclasses import replace
 
 from matriarch.backup.postgresql.drill.server import temporary_server
-from matriarch.backup.postgresql.recovery.replay import replay
-from matriarch.common.progress import ProgressTracker
+from matriarch.backup.postgresql.recovery import kept_copy
+from matriarch.backup.postgresql.recovery.member_links import cut_member_links
 from tests.topology.servers import HOST
 
 
@@ -23,7 +23,10 @@ async def recover_data(instance):
     (data / "postgresql.auto.conf").write_text("restore_command = 'exit 1'\n")
     async with asyncio.timeout(60), temporary_server(data=data) as temporary:
         temporary.bin_dir = instance.paths.bin
-        await replay(temporary, ProgressTracker(), own=False)
+        await kept_copy.configure(temporary)
+        await temporary.start()
+        await cut_member_links(temporary.server)
+        await kept_copy.finish(temporary, own=False)
     (data / "postgresql.auto.conf").write_text("")
 
 

@@ -1,5 +1,6 @@
 """Flush and measure files."""
 
+import errno
 import os
 from pathlib import Path
 
@@ -20,3 +21,7 @@ def file_size(path: Path) -> int:
         return path.stat().st_size
     except OSError:
         return 0
+
+
+def is_disk_full(error: OSError) -> bool:
+    return error.errno in (errno.ENOSPC, errno.EDQUOT)

@@ -6,10 +6,11 @@ import asyncio
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill import checks
-from matriarch.backup.postgresql.drill.recovered import RecoverySource, restore_files
 from matriarch.backup.postgresql.drill.run import open_backup
 from matriarch.backup.postgresql.drill.server import temporary_server
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
+from matriarch.backup.postgresql.recovery.replay import restore_files
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.recovery.volume import locked
 from matriarch.common.cancellation import in_thread
 from matriarch.decide.restore.pitr import LATEST

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import asyncpg
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.tables.job_handlers import live_server
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import encode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from copy import deepcopy
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.common.cancellation import in_thread
 from matriarch.common.scratch_folder import scratch_folder
 from matriarch.postgres.lsn import SEGMENT_SIZE

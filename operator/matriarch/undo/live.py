@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 import asyncpg
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason

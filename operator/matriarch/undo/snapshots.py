@@ -16,16 +16,14 @@ from functools import partial
 
 import asyncpg
 
-from matriarch.backup.postgresql.drill.recovered import (
-    PlanFetcher,
-    RecoverySource,
-    explaining_wal_failures,
-    restored_files,
-)
-from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.drill.server import ServerExitedError, TemporaryServer
 from matriarch.backup.postgresql.recovery import restore
 from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
+from matriarch.backup.postgresql.recovery.plan_fetcher import PlanFetcher
+from matriarch.backup.postgresql.recovery.replay import restored_files
+from matriarch.backup.postgresql.recovery.replay_errors import replay_error
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of
 from matriarch.common.cancellation import in_thread
@@ -133,7 +131,10 @@ class Standby:
         self._fetcher.withheld_from = withheld_from
         self._fetcher.repeats = 0
         self._fetcher.resume()
-        await explaining_wal_failures(partial(self._wait_until, is_done), self._fetcher.failures)
+        try:
+            await self._wait_until(is_done)
+        except ServerExitedError:
+            raise replay_error(self._temporary.log_lines, self._fetcher.failures) from None
 
     async def _wait_until(self, is_done: str) -> None:
         temporary = self._temporary

@@ -10,8 +10,8 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.installed_tools import find_tool, require_tool
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader, end_of
 from matriarch.backup.postgresql.wal_archive.wal_repository import system_of

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 import pytest
 
 from matriarch.backup.postgresql.basebackup.parent import candidates
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.recovery import later_writes
 from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.recovery.plan import plan_recovery
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.wal_archive import expire, overview
 from matriarch.backup.postgresql.wal_archive.listing import open_reader
 from matriarch.backup.postgresql.wal_archive.maintenance import maintain_store

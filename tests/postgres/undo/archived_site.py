@@ -10,7 +10,7 @@ from pathlib import Path
 
 import asyncpg
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.undo import run
 from tests.postgres.archive.archivebed import Archiver, configure_archiving, pending_wal_files, wait_until

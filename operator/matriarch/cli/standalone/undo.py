@@ -9,7 +9,7 @@ from datetime import datetime
 from functools import partial
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.cli.settings.project import DatabaseChoice
 from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, archive_server, find_own_archive
 from matriarch.cli.standalone.context import StoreAccess

@@ -269,6 +269,12 @@ def is_followed(base: BaseBackup, archive: Archive, target: Target) -> bool:
     return target.kind == "time" and isinstance(route(base, archive, target), Route)
 
 
+def route_timelines(base: BaseBackup, archive: Archive, recovery_route: Route) -> list[tuple[int, int]]:
+    """Return the route's timelines, each with the number of the segment in which it begins."""
+    line = archive.histories.get(recovery_route.timeline, ()) if recovery_route.timeline != base.timeline else ()
+    return timeline_starts(base, line)
+
+
 def expected_end(base: BaseBackup, archive: Archive, recovery_route: Route, target: Target) -> int:
     """Estimate the LSN at which replay to `target` ends, for progress reporting."""
     if target.kind == "lsn":
@@ -277,8 +283,7 @@ def expected_end(base: BaseBackup, archive: Archive, recovery_route: Route, targ
         return base.stop
     if target.kind == "time":
         moment = datetime.fromisoformat(target.value)
-        line = archive.histories.get(recovery_route.timeline, ()) if recovery_route.timeline != base.timeline else ()
-        begins = timeline_starts(base, line)
+        begins = route_timelines(base, archive, recovery_route)
         for number in range(base.stop // SEGMENT_SIZE, recovery_route.end // SEGMENT_SIZE):
             stored = archive.segments.get((timeline_at(begins, number), number))
             if stored is not None and stored >= moment:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.common.cancellation import in_thread
 from matriarch.decide.restore.table_names import TableName
 from matriarch.postgres.managed_objects import AUDIT_OWNER

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import time
-from datetime import UTC, datetime, timedelta
-from pathlib import Path
+from datetime import timedelta
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -15,14 +14,11 @@ from matriarch.agent.api import Api
 from matriarch.agent.instance import Instance
 from matriarch.agent.state import VolumeState
 from matriarch.backup.postgresql.recovery import plan as recovery_plan
-from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
-from matriarch.backup.postgresql.recovery.replay import NotReached, ReplayResult
-from matriarch.backup.postgresql.recovery.volume import _replay_to_target_or_end
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.jobs import JobState
 from matriarch.decide.restore.facts import Mode, RestoreStep
-from matriarch.decide.restore.pitr import Archive, Route
+from matriarch.decide.restore.pitr import Archive
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.decide.restore.recovery_target import COMMIT_MARGIN, SOURCE_TIMEOUT, is_settled, wait_for
 from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
@@ -73,45 +69,6 @@ def test_older_image_gets_job_without_new_field() -> None:
     assert "written" not in encode(VerifyTask(moment=TIME))
     task = VerifyTask(moment=TIME, written=WalPoint(timeline=2, lsn="0/5000000"))
     assert decode(VerifyTask, encode(task)) == task
-
-
-@pytest.mark.parametrize("ends", [5, 4])
-async def test_second_replay_ends_where_the_first_one_did(tmp_path: Path, ends: int) -> None:
-    """WAL that is archived between the two replays may be later than the recovery target."""
-    runs: list[str] = []
-    settings = tmp_path / "postgresql.auto.conf"
-    settings.write_text("restore_command = 'fetch'")
-
-    async def run() -> ReplayResult:
-        runs.append(settings.read_text())
-        if len(runs) == 1:
-            raise NotReached("")
-        return ReplayResult(3, ends * SEGMENT_SIZE, None, ())
-
-    route = Route(timeline=2, end=9 * SEGMENT_SIZE, until=datetime(2026, 3, 1, tzinfo=UTC))
-    plan = cast(
-        "RecoveryPlan",
-        type("Known", (), {"target": recovery_plan.target_of(TIME), "whole": 5 * SEGMENT_SIZE, "route": route}),
-    )
-    if ends < 5:
-        with pytest.raises(Unavailable, match="a WAL file in between"):
-            await _replay_to_target_or_end(plan, tmp_path, run)
-    else:
-        assert (await _replay_to_target_or_end(plan, tmp_path, run)).timeline == 3
-    assert "restore_command = 'false'" in runs[1]
-    assert "recovery_target_timeline = '2'" in runs[1]
-    assert "recovery_target_time = ''" in runs[1]
-
-
-async def test_target_is_not_considered_reached_without_confirmation_from_the_source(tmp_path: Path) -> None:
-    async def run() -> ReplayResult:
-        raise NotReached("")
-
-    plan = cast(
-        "RecoveryPlan", type("Unknown", (), {"target": recovery_plan.target_of(TIME), "whole": None, "route": None})
-    )
-    with pytest.raises(NotReached):
-        await _replay_to_target_or_end(plan, tmp_path, run)
 
 
 @pytest.mark.parametrize("arrives", [True, False])

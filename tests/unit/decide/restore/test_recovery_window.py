@@ -1,99 +1,23 @@
-"""Recovery: errors derived from PostgreSQL's log, the restore marker in the data, and invalid targets."""
+"""Recovery: the settings of a kept copy, the restore marker in the data, and invalid targets."""
 
 from __future__ import annotations
 
 import json
 import os
-from collections import deque
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.backup.postgresql.drill.settings import settings
-from matriarch.backup.postgresql.recovery import system_identifier
+from matriarch.backup.postgresql.recovery import kept_copy, system_identifier
 from matriarch.backup.postgresql.recovery.plan import target_of
-from matriarch.backup.postgresql.recovery.replay import NotReached, _error_from_log, _settings
-from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.jobs.result import RecoverResult, Result, exit_code
-from matriarch.jobs.runner import reason_of
-from matriarch.jobs.spec import Exit, JobSpec, RecoverTask, RecoveryTarget
+from matriarch.jobs.result import RecoverResult, Result
+from matriarch.jobs.spec import JobSpec, RecoverTask, RecoveryTarget
 from matriarch.postgres.restore_marker import restored_by
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
-
-FIVE = "000000010000000000000005"
-LAST = "LOG:  last completed transaction was at log time 2026-03-01 14:05:00.123+00"
-
-
-@pytest.mark.parametrize(
-    ("log_lines", "kind", "fragment"),
-    [
-        pytest.param(
-            [LAST, "FATAL:  recovery ended before configured recovery target was reached"],
-            NotReached,
-            "2026-03-01 14:05:00.123+00",
-            id="WAL ended before the target",
-        ),
-        pytest.param(
-            ["FATAL:  recovery ended before configured recovery target was reached"],
-            NotReached,
-            "before the backup",
-            id="nothing was replayed",
-        ),
-        pytest.param(["PANIC:  WAL contains references to invalid pages"], Corrupt, "invalid pages", id="bad WAL"),
-        pytest.param(
-            ["FATAL:  requested timeline 4 is not a child of this server's history"],
-            Corrupt,
-            "timeline 4",
-            id="unrelated timeline",
-        ),
-        pytest.param(
-            ['FATAL:  could not restore file "0000" from archive', "LOG:  database system is shut down"],
-            Unavailable,
-            "could not restore file",
-            id="store unavailable for too long",
-        ),
-        pytest.param(
-            [
-                f"matriarch-wal: {FIVE}: The object is damaged: chunk 0 is not authentic. (ObjectCorrupt)",
-                f'FATAL:  could not restore file "{FIVE}" from archive: child process exited with exit code 200',
-            ],
-            Corrupt,
-            f"{FIVE}: The object is damaged: chunk 0 is not authentic. Choose an earlier target.",
-            id="a damaged file",
-        ),
-        pytest.param(
-            [f"matriarch-wal: {FIVE}: The WAL is encrypted with key ab. (WrongKey)", "FATAL:  could not"],
-            Refused,
-            f"{FIVE}: The WAL is encrypted with key ab",
-            id="wrong key",
-        ),
-        pytest.param(
-            ["matriarch-wal: 000000020000000000000005 is not in the archive", "FATAL:  the disk is full"],
-            Unavailable,
-            "the disk is full",
-            id="missing segment is not the cause",
-        ),
-        pytest.param([], Unavailable, "no output", id="killed"),
-        pytest.param(
-            ["FATAL:  requested recovery stop point is before consistent recovery point"],
-            Refused,
-            "choose an earlier backup",
-            id="target within the backup",
-        ),
-    ],
-)
-def test_postgres_log_determines_the_error(log_lines: list[str], kind: type[MatriarchError], fragment: str) -> None:
-    error = _error_from_log(deque(log_lines))
-    assert type(error) is kind
-    assert fragment in str(error)
-
-
-def test_unreached_target_is_not_retried() -> None:
-    error = NotReached("")
-    result = Result(ok=False, task="recover", reason=reason_of(error), message=str(error))
-    assert (result.reason, exit_code(result)) == (Reason.TARGET_NOT_REACHED, Exit.REFUSED)
 
 
 @pytest.mark.parametrize(
@@ -113,7 +37,10 @@ def test_only_a_well_formed_marker_names_a_restore(text: str) -> None:
 
 
 def test_source_settings_are_overridden() -> None:
-    values = {**settings("/run/x", 500), **_settings({"max_prepared_transactions": 500, "max_connections": 900})}
+    values = {
+        **settings("/run/x", 500),
+        **kept_copy.settings({"max_prepared_transactions": 500, "max_connections": 900}),
+    }
     assert values["fsync"] == "on"
     assert values["archive_mode"] == "off"
     assert values["listen_addresses"] == ""

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.postgresql.drill import recovered
+from matriarch.backup.postgresql.recovery.replay_errors import replay_error
 from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.reasons import Reason
@@ -155,11 +155,8 @@ async def test_retention_pass_finishes_if_its_job_was_removed_unobserved() -> No
 
 
 @pytest.mark.parametrize(("reason", "kind"), [("", Unavailable), ("ObjectCorrupt", Corrupt)])
-async def test_store_outage_during_wal_replay_is_not_damage(reason: str, kind: type[Corrupt]) -> None:
-    async def start() -> None:
-        raise Corrupt("PostgreSQL did not start")
-
-    with pytest.raises(kind, match="no answer") as raised:
-        await recovered.explaining_wal_failures(start, [FetchResult("no", "00000001: no answer", reason)])
-    failed = last_drill(str(raised.value.reason))
+def test_store_outage_during_wal_replay_is_not_damage(reason: str, kind: type[Corrupt]) -> None:
+    error = replay_error(["FATAL:  could not restore file"], [FetchResult("no", "00000001: no answer", reason)])
+    assert isinstance(error, kind)
+    failed = last_drill(str(error.reason))
     assert (blocking_drill([failed]) is None) is (kind is Unavailable)

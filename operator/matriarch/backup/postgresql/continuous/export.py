@@ -11,12 +11,12 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
 from matriarch.backup.postgresql.databases import application_databases, format_names
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
 from matriarch.backup.postgresql.dump.backup import BackupRequest, backup
 from matriarch.backup.postgresql.dump.database import translate_errors
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.jobs.spec import BackupTask, RestoreTask
 from matriarch.postgres.sql import literal
 from matriarch.repository.crypto.keys import Kek

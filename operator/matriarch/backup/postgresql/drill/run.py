@@ -20,13 +20,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill import checks
-from matriarch.backup.postgresql.drill.recovered import RecoverySource, replay_plan, restore_files
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.load import restore
 from matriarch.backup.postgresql.load.naming import default_name
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery, require_sound
+from matriarch.backup.postgresql.recovery.replay import replay, restore_files
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.wal_archive.restorable import require_route
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
@@ -47,7 +48,6 @@ from matriarch.sql.reindex.collations import adopt_icu_version
 
 _CHECKS = ("Comparing", "Amcheck", "Querying")  # Steps that an emergency restore would skip.
 _GAP_POLL = 5.0  # seconds
-_PREFETCH_SEGMENTS = 8  # WAL segments
 _REPLAYS = ("Roles", "Loading", "Replaying")
 
 AfterRecovery = Callable[[TemporaryServer, RecoverySource], Awaitable[None]]
@@ -73,15 +73,15 @@ class Clock(ProgressTracker):
 
     def parts(self) -> tuple[float, float, float]:
         """Return the seconds spent on download, replay and checks."""
-        download = replay = checking = 0.0
+        download = replaying = checking = 0.0
         for name, seconds in self.spent.items():
             if name in _CHECKS:
                 checking += seconds
             elif name in _REPLAYS:
-                replay += seconds
+                replaying += seconds
             else:
                 download += seconds
-        return download, replay, checking
+        return download, replaying, checking
 
 
 async def drill(
@@ -133,10 +133,10 @@ async def _drill(
         await restore_files(source, plan, temporary)
         clock.step("Replaying")
         async with failed_checks.recording_failure(store, opened.manifest, Depth.DRILL):
-            replayed = await replay_plan(source, plan, temporary, ahead=_PREFETCH_SEGMENTS)
-        newest = replayed.newest
+            replayed = await replay(source, plan, temporary)
+        newest = replayed.last_commit
         idle = wal.idle if wal is not None else None
-        lsn = format_lsn(replayed.end)
+        lsn = format_lsn(replayed.lsn)
         timeline = replayed.timeline
         clock.step("Comparing")
         await temporary.preload_installed()
@@ -167,13 +167,13 @@ async def _drill(
     backup_time = names.parse_timestamp(opened.body.started)
     newest = max(newest or backup_time, backup_time)
     complete_until = max(newest, idle.until) if idle is not None else newest
-    download, replay, checking = clock.parts()
+    download, replaying, checking = clock.parts()
     return DrillResult(
         backup_id=opened.body.id,
         backup_name=opened.body.file,
         started=timestamp(started),
         download=round(download, 3),
-        replay=round(replay, 3),
+        replay=round(replaying, 3),
         checks=round(checking, 3),
         size=opened.body.size,
         databases=contents.databases,

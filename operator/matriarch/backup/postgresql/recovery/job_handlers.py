@@ -24,6 +24,7 @@ async def run_recovery(job: Job, task: RecoverTask) -> Result:
         message,
         recover=result,
         warnings=(
+            *job.tracker.warnings,
             *restore_warnings(result.backup_architecture),
             *interrupted_import.warnings(result.closed_by_import),
             *subscriptions.warnings(result.subscriptions, own=result.own),

@@ -27,7 +27,7 @@ from matriarch.backup.postgresql.recovery.unpacking import merge_chain, read_pac
 from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.files import fsync
+from matriarch.common.files import fsync, is_disk_full
 from matriarch.common.folder_owner import make_folder, pass_owner_down
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -116,11 +116,11 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
     return opened
 
 
-def _write_error(request: PhysicalRestoreRequest, error: OSError) -> Unavailable:
-    return Unavailable(
-        f"Cannot restore into the directory: {error.strerror} ({error.filename or request.directory}).",
-        reason=Reason.TARGET_UNAVAILABLE,
-    )
+def _write_error(request: PhysicalRestoreRequest, error: OSError) -> Refused | Unavailable:
+    message = f"Cannot restore into the directory: {error.strerror} ({error.filename or request.directory})."
+    if is_disk_full(error):
+        return Refused(f"{message} Use a larger disk.", reason=Reason.NO_ROOM)
+    return Unavailable(message, reason=Reason.TARGET_UNAVAILABLE)
 
 
 def find(store: Store, backup: str, keys: tuple[Kek, ...], allow_unencrypted: bool) -> OpenedManifest:

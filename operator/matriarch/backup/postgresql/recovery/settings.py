@@ -25,6 +25,18 @@ _RESET = {
     "archive_mode": "off",
 }
 
+BOUNDED_WAL = {
+    # PostgreSQL removes replayed WAL only at a restartpoint. With the smallest limit it writes one at each of the
+    # source's checkpoints, so that the copy never holds more WAL than the source did.
+    "max_wal_size": "32MB",
+    "min_wal_size": "32MB",
+    "wal_recycle": "off",
+    "checkpoint_completion_target": "0",
+    "checkpoint_warning": "0",
+    # PostgreSQL would read 512 kB of records ahead of the replay, which can be hundreds of nearly empty segments.
+    "recovery_prefetch": "off",
+}
+
 
 def settings(target: Target, restore_command: str | None, timeline: int | None = None) -> str:
     """Return the settings of `wanted` as text to append to postgresql.auto.conf, where the last value wins."""

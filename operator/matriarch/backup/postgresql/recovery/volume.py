@@ -17,25 +17,25 @@ import asyncio
 import json
 import shutil
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill.recovered import PlanFetcher, RecoverySource, restore_files, retarget_to_end
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
-from matriarch.backup.postgresql.recovery import later_writes, system_identifier
+from matriarch.backup.postgresql.recovery import kept_copy, later_writes, system_identifier
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
-from matriarch.backup.postgresql.recovery.replay import NotReached, ReplayResult, replay
+from matriarch.backup.postgresql.recovery.replay import ReplayEnd, replay, restore_files
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.common.architecture import node_architecture
 from matriarch.common.cancellation import in_thread
-from matriarch.common.errors import Corrupt, Refused, Unavailable
-from matriarch.common.files import fsync
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
+from matriarch.common.files import fsync, is_disk_full
 from matriarch.common.jsonclass import decode, encode
+from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RecoverResult
-from matriarch.jobs.runner import Job
+from matriarch.jobs.runner import Job, reason_of
 from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.postgres.restore_marker import MARK, RESTORED, restored_by
@@ -44,7 +44,6 @@ from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store
 
 _LOCK_WAIT = 120.0  # Seconds. A previous run may still be exiting.
-_PREFETCH_SEGMENTS = 16  # WAL segments
 
 
 def _destination(task: RecoverTask) -> Path:
@@ -54,29 +53,58 @@ def _destination(task: RecoverTask) -> Path:
 
 async def recover(job: Job, task: RecoverTask) -> RecoverResult:
     """Recover onto the volume, or return the result of an earlier run of the same Restore. Raises MatriarchError."""
-    source = RecoverySource.of_job(job, task.volume, allow_unencrypted=task.allow_unencrypted)
-    pgdata = source.folder / "pgdata"
-    staging = source.folder / "pgdata.new"
-    async with locked(source.folder), temporary_server(data=staging) as temporary:
+    volume = Path(task.volume)
+    staging = volume / "pgdata.new"
+    async with locked(volume):
         if (earlier_result := _earlier_result(task)) is not None:
             return earlier_result
-        job.tracker.step("Checking")
-        plan = await asyncio.to_thread(plan_task, job, job.store, task)
-        evidence = None
-        if plan.may_end_early:
-            evidence = await asyncio.to_thread(later_writes.find_evidence, job.store, plan.opened.body)
-        await in_thread(lambda: _remove_leftovers(staging))
-        await restore_files(source, plan, temporary, reuse=pgdata if task.replaces and pgdata.is_dir() else None)
-        job.tracker.step("Replaying", bytes_total=plan.wal)
-        async with PlanFetcher(source, plan, temporary, ahead=_PREFETCH_SEGMENTS).serving():
-            run = partial(replay, temporary, job.tracker, own=_is_own(task, plan))
-            replayed = await _replay_to_target_or_end(plan, staging, run)
-        result = replace(await _finish(task, plan, temporary, replayed), reused=job.tracker.reused)
-        if evidence is not None and plan.archive is not None and plan.route is not None:
-            missing = later_writes.after_replay(evidence, plan.opened.body, plan.archive, plan.route, replayed.lsn)
-            result = replace(result, not_restored=missing)
-        await in_thread(lambda: _publish(task, staging, result))
-        return result
+        try:
+            async with temporary_server(data=staging) as temporary:
+                return await _recover(job, task, temporary)
+        except (MatriarchError, OSError) as error:
+            # The cluster may need this space to start again on its own data.
+            await in_thread(lambda: shutil.rmtree(staging, ignore_errors=True))
+            is_full = is_disk_full(error) if isinstance(error, OSError) else reason_of(error) == Reason.NO_ROOM
+            if is_full:
+                raise _volume_full(task) from error
+            raise
+
+
+async def _recover(job: Job, task: RecoverTask, temporary: TemporaryServer) -> RecoverResult:
+    source = RecoverySource.of_job(job, task.volume, allow_unencrypted=task.allow_unencrypted)
+    pgdata = source.folder / "pgdata"
+    job.tracker.step("Checking")
+    plan = await asyncio.to_thread(plan_task, job, job.store, task)
+    evidence = None
+    if plan.may_end_early:
+        evidence = await asyncio.to_thread(later_writes.find_evidence, job.store, plan.opened.body)
+    await in_thread(lambda: _remove_leftovers(temporary.data))
+    await restore_files(source, plan, temporary, reuse=pgdata if task.replaces and pgdata.is_dir() else None)
+
+    job.tracker.step("Replaying", bytes_total=plan.wal)
+    await kept_copy.configure(temporary)
+    end = await replay(source, plan, temporary)
+
+    job.tracker.step("Finishing")
+    findings = await kept_copy.finish(temporary, own=_is_own(task, plan))
+    job.tracker.warnings += findings.warnings
+    result = replace(await _finish(task, plan, temporary, end, findings), reused=job.tracker.reused)
+    if evidence is not None and plan.archive is not None and plan.route is not None:
+        missing = later_writes.after_replay(evidence, plan.opened.body, plan.archive, plan.route, end.lsn)
+        result = replace(result, not_restored=missing)
+    await in_thread(lambda: _publish(task, temporary.data, result))
+    return result
+
+
+def _volume_full(task: RecoverTask) -> Refused:
+    usage = shutil.disk_usage(task.volume)
+    if task.replaces:
+        cause = f"the restored data and its WAL need more than the {size(usage.free)} beside the current data"
+        advice = "Raise spec.storage.size and create a new Restore, or restore into a new cluster."
+    else:
+        cause = "the restored data and its WAL do not fit"
+        advice = "Give the new cluster a larger storage.size; a Restore sets it in target.overrides."
+    return Refused(f"The data volume of {size(usage.total)} is full: {cause}. {advice}", reason=Reason.NO_ROOM)
 
 
 @asynccontextmanager
@@ -161,44 +189,13 @@ def _is_own(task: RecoverTask, plan: RecoveryPlan) -> bool:
     return origin.system_identifier == replaced.system_identifier or (origin.cluster_uid or None) == replaced.uid
 
 
-async def _replay_to_target_or_end(
-    plan: RecoveryPlan, staging: Path, run: Callable[[], Awaitable[ReplayResult]]
-) -> ReplayResult:
-    """Replay to the target. If PostgreSQL runs out of WAL first, accept the end of WAL where that is equivalent."""
-    try:
-        return await run()
-    except NotReached as error:
-        if not retarget_to_end(staging, plan):
-            if plan.route is not None and plan.route.lacks:
-                raise Refused(f"{error}{plan.gap_note}", reason=error.reason) from error
-            raise
-    replayed = await run()
-    # The last record before a gap continues into the missing segment, so replay ends slightly before an LSN there.
-    ended_early = plan.target.kind == "lsn" and plan.route is not None and plan.route.has_wal_after(replayed.lsn)
-    if ended_early or (plan.whole is not None and replayed.lsn < plan.whole):
-        required_lsn = format_lsn(plan.whole) if plan.whole is not None else plan.target.value
-        raise Unavailable(
-            f"Replay ended at {format_lsn(replayed.lsn)}, but the commits up to {plan.target.value} extend to "
-            f"{required_lsn}: a WAL file in between could not be fetched or is damaged.",
-            reason=Reason.TARGET_UNAVAILABLE,
-        )
-    return replayed
-
-
 async def _finish(
-    task: RecoverTask, plan: RecoveryPlan, temporary: TemporaryServer, replayed: ReplayResult
+    task: RecoverTask, plan: RecoveryPlan, temporary: TemporaryServer, replayed: ReplayEnd, findings: kept_copy.Findings
 ) -> RecoverResult:
     """Check the stopped server's data, and give it a system identifier of its own."""
     control = await temporary.read_control()
     physical = plan.opened.body.physical
     assert physical is not None
-    if task.moment.kind == "latest" and plan.route is not None and plan.route.has_wal_after(replayed.lsn):
-        raise Unavailable(
-            f"Replay ended at {format_lsn(replayed.lsn)} although the archive reaches "
-            f"{format_lsn(plan.route.end)} on timeline {plan.route.timeline}: a WAL file in between could not "
-            "be fetched or is damaged. To restore the data before it, target the LSN where replay ended.",
-            reason=Reason.TARGET_UNAVAILABLE,
-        )
     if control.state != "shut down":
         raise Unavailable(
             f"The recovered data directory is in state {control.state!r} instead of shut down.",
@@ -217,8 +214,8 @@ async def _finish(
         idle_until=timestamp(plan.route.idle.until) if plan.route and plan.route.idle else None,
         size=plan.opened.body.restored_size,
         wal=max(0, replayed.lsn - parse_lsn(physical.start_lsn)),
-        subscriptions=replayed.subscriptions,
-        closed_by_import=replayed.closed_by_import,
+        subscriptions=findings.subscriptions,
+        closed_by_import=findings.closed_by_import,
         own=_is_own(task, plan),
         architecture=node_architecture(),
         backup_architecture=plan.opened.manifest.architecture,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.tables.restore import restore_tables
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import Result

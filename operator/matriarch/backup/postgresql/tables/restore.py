@@ -13,13 +13,14 @@ from dataclasses import dataclass, replace
 
 import asyncpg
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource, recovered
 from matriarch.backup.postgresql.drill.server import START_TIMEOUT, temporary_server
 from matriarch.backup.postgresql.load import disk_space
 from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.restore import restore
 from matriarch.backup.postgresql.recovery.plan import await_archived, plan_recovery
+from matriarch.backup.postgresql.recovery.replay import recovered
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.tables.access import check_schema
 from matriarch.backup.postgresql.tables.catalog import select_tables
 from matriarch.backup.postgresql.tables.transfer import TableTransfer, find_own_copies

@@ -12,6 +12,7 @@ import contextlib
 import logging
 import os
 import secrets
+import shutil
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -23,6 +24,7 @@ from matriarch.backup.postgresql.wal_archive.names import WalName, following, pa
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.backoff import backoffs
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.files import is_disk_full
 from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
@@ -31,6 +33,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 OUTAGE_TIMEOUT = 300.0  # Seconds of store outage after which the recovery is stopped.
+_FREE_BYTES_PER_PREFETCH = 16 * SEGMENT_SIZE  # The spool shares its disk with the recovering server.
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,11 +49,13 @@ class FetchResult:
 
 
 class Fetcher:
-    """The WAL fetcher of one recovery. The spool holds at most `prefetch` bytes.
+    """The WAL fetcher of one recovery. The spool holds at most `prefetch` bytes, and less on a nearly full disk.
 
     `open_repository` is called in a thread at the first request. `own_system` is called at every request, and raises if
     the archive no longer belongs to the local data directory. `pg_wal` is the WAL directory of the recovering server.
     """
+
+    waits_for_free_space = True  # A running instance may free some.
 
     def __init__(
         self,
@@ -87,6 +92,8 @@ class Fetcher:
                 is_spooled = await self._get(name)
             except Unavailable as error:
                 log.warning("%s: %s", name, error)
+                if error.reason == Reason.NO_ROOM and not self.waits_for_free_space:
+                    return FetchResult("no", str(error), error.reason)
                 if time.monotonic() + (pause := next(pauses)) > deadline:
                     return FetchResult("no", str(error))
                 await asyncio.sleep(pause)
@@ -154,7 +161,7 @@ class Fetcher:
             part.replace(self._spool / name.text)
         except OSError as error:
             part.unlink(missing_ok=True)
-            raise Unavailable(f"{name} cannot be written to {self._spool}: {error.strerror}") from None
+            raise _spool_error(f"{name} cannot be written to {self._spool}", error) from None
         return True
 
     async def _start_prefetch(self, name: WalName) -> None:
@@ -165,7 +172,8 @@ class Fetcher:
             if file.name not in keep and not file.name.startswith("."):
                 with contextlib.suppress(OSError):
                     file.unlink()
-        for segment in upcoming:
+        free_bytes = (await self._in_thread(lambda: shutil.disk_usage(self._spool))).free
+        for segment in upcoming[: free_bytes // _FREE_BYTES_PER_PREFETCH]:
             if segment.text not in self._downloads and not (self._spool / segment.text).exists():
                 self._begin(segment)
 
@@ -187,4 +195,9 @@ def _empty(folder: Path) -> None:
         for file in folder.iterdir():
             file.unlink()
     except OSError as error:
-        raise Unavailable(f"the spool directory {folder} cannot be used: {error.strerror}") from None
+        raise _spool_error(f"the spool directory {folder} cannot be used", error) from None
+
+
+def _spool_error(failure: str, error: OSError) -> Unavailable:
+    message = f"{failure}: {error.strerror}"
+    return Unavailable(message, reason=Reason.NO_ROOM) if is_disk_full(error) else Unavailable(message)

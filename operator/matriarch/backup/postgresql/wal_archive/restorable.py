@@ -18,11 +18,9 @@ from matriarch.backup.postgresql.wal_archive.listing import (
     Listing,
     histories,
     name_in_key,
-    open_reader,
     read_file,
     read_listing,
 )
-from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.segment import last_commit
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
@@ -36,7 +34,7 @@ from matriarch.decide.restore.recovery_window import (
 )
 from matriarch.decide.restore.wal_gaps import WalGap, condition, find_gaps
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_name
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 from matriarch.postgres.timeline import WalPosition, history_file
 from matriarch.repository import catalog, names
 from matriarch.repository.crypto.keys import Kek
@@ -227,16 +225,3 @@ def _end_at_commits(
         return commit_time(reach.last_segment) or reach.last_time
 
     return tuple(replace(r, last_time=max(r.first_time, end_time(r))) for r in ranges)
-
-
-def ends_before(
-    store: Store, keys: tuple[Kek, ...], archive: Archive, body: Body, replay_route: Route, time: datetime
-) -> bool:
-    """Return whether the route has no commit after `time`, so that PostgreSQL would not find where to stop."""
-    if replay_route.end <= base_of(body).stop:
-        return True
-    name = WalName(segment_name(replay_route.timeline, replay_route.end - 1), "segment")
-    data = open_reader(store, keys, int(body.origin.system_identifier)).get(name)
-    committed = last_commit(data) if data else None
-    end = committed or archive.segments[replay_route.timeline, name.start // SEGMENT_SIZE]
-    return end <= time

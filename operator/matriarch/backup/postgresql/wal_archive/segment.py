@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 
 from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.records import transaction_time
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.common.errors import Refused
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn
@@ -33,8 +34,6 @@ _PREVIOUS = struct.Struct("=8xQ")  # the LSN of the previous record
 _SWITCH = (_MIN_RECORD_BYTES, 0x40, 0)  # XLOG_SWITCH
 _SHUTDOWN = (0x00, 0)  # XLOG_CHECKPOINT_SHUTDOWN
 _COMMITS = ((0x00, 1), (0x30, 1))  # XLOG_XACT_COMMIT and XLOG_XACT_COMMIT_PREPARED
-_ABORTS = ((0x20, 1), (0x40, 1))  # XLOG_XACT_ABORT and XLOG_XACT_ABORT_PREPARED, which begin with a time too
-_FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
 _MESSAGE = (0x00, 21)  # XLOG_LOGICAL_MESSAGE
 _CANARY_MESSAGE = b"matriarch\0canary"  # its prefix and content; see agent/postgres/status.py
 _HOUSEKEEPING = {
@@ -46,7 +45,6 @@ _HOUSEKEEPING = {
     (0x10, 9),  # XLOG_HEAP2_PRUNE_ON_ACCESS, caused by reads
     (0x00, 18),  # COMMIT_TS_ZEROPAGE
 }
-_EPOCH = datetime(2000, 1, 1, tzinfo=UTC)
 
 
 def check(name: WalName, data: bytes | bytearray, system: int) -> None:
@@ -109,19 +107,7 @@ def last_commit(data: bytes) -> datetime | None:
     for info, manager, record in _records(data):
         if (info & 0x70, manager) in _COMMITS:
             commit = record
-    return None if commit is None else _commit_time(commit)
-
-
-def find_transaction_end(name: WalName, data: bytes, time: datetime) -> int | None:
-    """Return the LSN of the segment's last commit or abort record with exactly this time."""
-    found = None
-    for offset, info, manager, record in _records_with_offsets(data):
-        if (info & 0x70, manager) in (*_COMMITS, *_ABORTS) and _commit_time(record) == time:
-            found = offset
-    if found is None:
-        return None
-    later_pages = (found + _HEADER.size - _SHORT_HEADER) // (PAGE_SIZE - _SHORT_HEADER)
-    return name.start + _HEADER.size + found + later_pages * _SHORT_HEADER
+    return None if commit is None else transaction_time(commit)
 
 
 def idle_until(name: WalName, flushed: bytes) -> datetime | None:
@@ -145,7 +131,7 @@ def idle_until(name: WalName, flushed: bytes) -> datetime | None:
             commit = record
         elif kind not in _HOUSEKEEPING:
             return None
-    return None if commit is None else _commit_time(commit)
+    return None if commit is None else transaction_time(commit)
 
 
 def is_other_history(name: WalName, data: bytes, following: bytes) -> bool:
@@ -183,27 +169,13 @@ def _without_page_headers(data: bytes) -> bytes:
 
 def _records(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Yield the info byte, the resource manager and the bytes of each record that lies wholly in `data`."""
-    for _, info, manager, record in _records_with_offsets(data):
-        yield info, manager, record
-
-
-def _records_with_offsets(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
-    """Like `_records`, with each record's offset first. An offset does not count the page headers."""
     records = _without_page_headers(data)
     end = _HEADER.unpack_from(data)[4]
     while (start := -(-end // 8) * 8) + _MIN_RECORD_BYTES <= len(records):
         length, info, manager = header = _RECORD.unpack_from(records, start)
         if header == _SWITCH or length < _MIN_RECORD_BYTES or (end := start + length) > len(records):
             return
-        yield start, info, manager, records[start:end]
-
-
-def _commit_time(record: bytes) -> datetime:
-    at = _MIN_RECORD_BYTES
-    while record[at] < 254:
-        at += _FIELD_SIZES[record[at]]
-    (microseconds,) = struct.unpack_from("=q", record, at + _FIELD_SIZES[record[at]])
-    return _EPOCH + timedelta(microseconds=microseconds)
+        yield info, manager, records[start:end]
 
 
 def _check_wal(name: WalName, data: bytes | bytearray, system: int) -> None:

@@ -12,7 +12,7 @@ import typer
 from matriarch.cli import modes
 from matriarch.cli.backup_options import DrillOptions, RestoreOptions
 from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
-from matriarch.cli.options import Endpoint, KeyFile, RequiredStore, StoreOptions, parse_rate
+from matriarch.cli.options import Endpoint, KeyFile, Store, StoreOptions, parse_rate
 from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import confirm, usage
 from matriarch.cli.time_option import parse_time_option
@@ -220,8 +220,8 @@ def drill(context: typer.Context, options: DrillOptions) -> None:
 
 
 def wal(
-    store: RequiredStore,
     directory: Annotated[Path, typer.Option("--directory", help="Directory written by `restore --wal-archive`.")],
+    store: Store = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     socket: Annotated[Path | None, typer.Option("--socket", help="Socket path. Defaults to <directory>.wal.")] = None,

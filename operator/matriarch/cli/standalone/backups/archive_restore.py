@@ -11,10 +11,10 @@ from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.continuous.export import list_databases, scratch_export
-from matriarch.backup.postgresql.continuous.recovery import recovered_server
 from matriarch.backup.postgresql.continuous.window import CaughtUp, last_caught_up, restorable_until
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
+from matriarch.backup.postgresql.recovery.replay import recovered
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
 from matriarch.cli.restore_preview import show_preview
@@ -258,10 +258,10 @@ async def _recover_and_load(
     source = recovery.source
     try:
         async with time_limit(options.timeout, access.tracker, access.stop), scratch_export(source) as export:
-            async with recovered_server(source, recovery.plan) as recovered:
-                await recovered.preload_installed()
-                databases = _select(await list_databases(recovered), server, access, options, recovery)
-                opened = await export.dump(recovered, databases, source)
+            async with recovered(source, recovery.plan) as temporary:
+                await temporary.preload_installed()
+                databases = _select(await list_databases(temporary), server, access, options, recovery)
+                opened = await export.dump(temporary, databases, source)
             if recovery.plan.target.kind == "latest" and not options.wal_archive:
                 await in_thread(lambda: _refuse_if_emptied(opened, access, recovery))
             task = logical_restore.build_task(server, opened, options)

@@ -2,35 +2,41 @@
 
 from __future__ import annotations
 
+import shlex
 import shutil
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.postgresql.recovery import restore as physical_restore
 from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
-from matriarch.backup.postgresql.recovery.plan import early_end_message
+from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, early_end_message
+from matriarch.backup.postgresql.recovery.time_target import refine_time_target
 from matriarch.backup.postgresql.wal_archive import main as archive
 from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.listing import open_reader
 from matriarch.backup.postgresql.wal_archive.pipe_server import shell_command
 from matriarch.backup.postgresql.wal_archive.restorable import (
     ArchiveReader,
     base_of,
     end_of,
-    ends_before,
     require_route,
 )
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
 from matriarch.cli.options import StoreOptions
+from matriarch.cli.settings.project import Project
+from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, find_own_archive
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import note, show, show_json, warn
 from matriarch.common.architecture import restore_warnings
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.database_url import is_sqlite_url
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Target
-from matriarch.postgres.lsn import format_lsn
+from matriarch.postgres.lsn import format_lsn, segment_name
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
@@ -40,53 +46,37 @@ from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 
 
+@dataclass(frozen=True, slots=True)
+class _Replay:
+    """What PostgreSQL will replay when the user starts it."""
+
+    backup: str
+    target: Target
+    restore_command: str | None = None
+    timeline: int | None = None
+
+
 def restore(directory: Path, options: RestoreOptions) -> None:
     """Restore a physical backup into `directory`. The WAL archive is used only with --wal-archive or a target."""
     target = options.recovery_target()
     access = StoreAccess(options, options.max_rate)
     tracker = access.tracker
     reuse = options.reuse
-    backup_id = options.backup_id
-    fetch = options.restore_command or _fetch_command(wal_socket(directory))
-    restore_command = fetch if options.wal_archive else None
     directory = directory.absolute()
 
     def restore_files() -> OpenedManifest:
         keys = access.keys
-        store = access.open_cluster()
-        timeline = None
-        backup_name = backup_id
-        stop_at = target
-        command = restore_command
-        if restore_command is not None:
-            reader = ArchiveReader(store, keys)
-            body = _newest_good(store, keys, target, reader, options.accept_suspect) if backup_id == "latest" else None
-            # If no backup is good, use the newest: it either fails with the reason or has an accepted fault.
-            body = body or physical_restore.find(store, backup_id, keys, options.allow_unencrypted).body
-            archived = reader.since(end_of(body))
-            route = require_route(archived, body, target, torn=True)
-            if target.kind == "latest" and (warning := early_end_message(route, base_of(body))):
-                note(warning)
-            elif target.kind in ("time", "xid", "name") and route.lacks:
-                warn(f"Recovery fails if the target is after {format_lsn(route.end)}.{route.gap_note}")
-            timeline = route.timeline
-            backup_name = body.name  # Another backup may become the latest.
-            if (
-                route.idle
-                and route.is_complete_at(target)
-                and ends_before(store, keys, archived, body, route, datetime.fromisoformat(target.value))
-            ):
-                # Replay all but the open segment, which may be archived with later writes before the server starts.
-                stop_at = LATEST
-                command = f"test %f != {route.idle.segment} || exit 1; {restore_command}"
+        replay = _Replay(options.backup_id, target)
+        if options.wal_archive:
+            replay = _plan_replay(access, options, options.restore_command or _fetch_command(wal_socket(directory)))
         request = physical_restore.PhysicalRestoreRequest(
-            store=store,
+            store=access.open_cluster(),
             keys=keys,
-            backup=backup_name,
+            backup=replay.backup,
             directory=directory,
-            target=stop_at,
-            restore_command=command,
-            timeline=timeline,
+            target=replay.target,
+            restore_command=replay.restore_command,
+            timeline=replay.timeline,
             allow_unencrypted=options.allow_unencrypted,
             accept_suspect=options.accept_suspect,
             reuse=reuse,
@@ -97,6 +87,8 @@ def restore(directory: Path, options: RestoreOptions) -> None:
         )
         return physical_restore.restore(request)
 
+    if options.wal_archive and options.store is None:
+        access.run(_archive_recent_commits(access, target), "reading the WAL archive")
     opened = access.call(restore_files)
     warn(*restore_warnings(opened.manifest.architecture))
     if options.as_json:
@@ -107,12 +99,60 @@ def restore(directory: Path, options: RestoreOptions) -> None:
     if reuse is not None:
         note(f"{tracker.reused:,} bytes ({size(tracker.reused)}) were copied from {reuse}; the rest was downloaded")
     wal_source = "the backup's own WAL"
-    if restore_command is not None:
+    if options.wal_archive:
         wal_source = f"WAL from `{options.restore_command or 'matriarch wal'}` up to the recovery target"
-        note(f"first, run this in another terminal: matriarch wal --store {options.store} --directory {directory}")
+        command = shlex.join(["matriarch", "wal", *_store_flags(options), "--directory", str(directory)])
+        note(f"first, run this in another terminal: {command}")
     note(f"start PostgreSQL (postgres -D {directory}): it replays {wal_source} and starts a new timeline")
     note(f"only your user can connect, through the Unix socket: psql -h {directory} -U postgres")
     note("to keep the server, follow the instructions at the end of its postgresql.auto.conf")
+
+
+async def _archive_recent_commits(access: StoreAccess, target: Target) -> None:
+    """Bring the archive of the project's server up to date, if that still runs and the target needs it."""
+    try:
+        database = Project.find().database(None, quiet=True)
+        if database is None or is_sqlite_url(database.url):
+            return
+        own = await find_own_archive(access, database.url)
+    except MatriarchError:  # A directory is often restored because the server is lost.
+        return
+    if own is not None and (target.kind != "time" or datetime.fromisoformat(target.value) >= own.until):
+        await archive_recent_commits(access, own, database.url)
+
+
+def _plan_replay(access: StoreAccess, options: RestoreOptions, restore_command: str) -> _Replay:
+    """Choose the backup, and check that the WAL archive leads from it to the target. Raises Refused if not."""
+    target = options.recovery_target()
+    keys = access.keys
+    store = access.open_cluster()
+    reader = ArchiveReader(store, keys)
+    backup = options.backup_id
+    if backup == "latest" and (chosen := _newest_good(store, keys, target, reader, options.accept_suspect)):
+        backup = chosen.name
+    # If no backup is good, use the newest: it either fails with the reason or has an accepted fault.
+    opened = physical_restore.find(store, backup, keys, options.allow_unencrypted)
+    archived = reader.since(end_of(opened.body))
+    route = require_route(archived, opened.body, target, torn=True)
+    if target.kind == "latest" and (warning := early_end_message(route, base_of(opened.body))):
+        note(warning)
+    elif target.kind in ("time", "xid", "name") and route.lacks:
+        warn(f"Recovery fails if the target is after {format_lsn(route.end)}.{route.gap_note}")
+    if target.kind != "time":
+        return _Replay(opened.body.name, target, restore_command, route.timeline)
+
+    plan = RecoveryPlan(opened, target, archived, route, whole=route.end if route.is_complete_at(target) else None)
+    wal = open_reader(store, keys, int(opened.body.origin.system_identifier))
+    refined = refine_time_target(plan, wal, access.stop)
+    if not refined.is_end_of_wal:
+        return _Replay(opened.body.name, refined.target, restore_command, route.timeline)
+    # Replay all but the open segment, which may be archived with later writes before the server starts.
+    without_open_segment = f"test %f != {segment_name(route.timeline, route.end)} || exit 1; {restore_command}"
+    return _Replay(opened.body.name, LATEST, without_open_segment, route.timeline)
+
+
+def _store_flags(options: StoreOptions) -> list[str]:
+    return ["--store", options.store] if options.store is not None else []
 
 
 def _fetch_command(socket: Path) -> str:
@@ -158,9 +198,9 @@ def serve_wal(options: StoreOptions, directory: Path, socket: Path | None) -> No
     try:
         system = WalDirectory(directory).system_identifier()
     except Unavailable:
+        command = ["matriarch", "restore", *_store_flags(options), "--to-directory", str(directory), "--wal-archive"]
         raise Refused(
-            f"{directory} is not a data directory. Restore into it first: matriarch restore --store "
-            f"{options.store} --to-directory {directory} --wal-archive",
+            f"{directory} is not a data directory. Restore into it first: {shlex.join(command)}",
             reason=Reason.BAD_SPEC,
         ) from None
     config = ArchiveConfig(

@@ -9,7 +9,7 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill.recovered import RecoverySource
+from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.tables.restore import restore_tables
 from matriarch.backup.sqlite import tables as sqlite_tables
 from matriarch.cli.backup_options import RestoreOptions

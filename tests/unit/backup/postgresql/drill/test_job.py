@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from matriarch.backup.postgresql.drill import recovered
 from matriarch.backup.postgresql.drill.programs import ProgramFailedError, run_program
 from matriarch.backup.postgresql.drill.settings import last_log_error, settings
+from matriarch.backup.postgresql.recovery import source
 from matriarch.cli.commands.backups.drill import find_drill_record
 from matriarch.common.reasons import Reason
 from matriarch.controller.metrics.registry import Metrics
@@ -106,7 +106,7 @@ def test_task_round_trips_through_json() -> None:
 
 def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     options: dict[str, Any] = {}
-    monkeypatch.setattr(recovered, "WalRepository", lambda *_, **given: options.update(given))
+    monkeypatch.setattr(source, "WalRepository", lambda *_, **given: options.update(given))
     spec = JobSpec(
         task="drill",
         cluster=ClusterIdentity(namespace="prod", name="orders", uid="u"),
@@ -114,7 +114,7 @@ def test_wal_is_fetched_at_the_rate_of_the_job(tmp_path: Path, monkeypatch: pyte
         drill=DrillTask(backup="b", method="physical", folder="/d"),
         max_rate=5 << 20,
     )
-    recovered.RecoverySource.of_job(Job(spec), "/d", allow_unencrypted=True).open_wal(7)
+    source.RecoverySource.of_job(Job(spec), "/d", allow_unencrypted=True).open_wal(7)
     assert options["after_get"].rate == 5 << 20
 
 

@@ -1,0 +1,106 @@
+"""Serve a temporary server the archived WAL of a recovery plan, no faster than its disk can take it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from matriarch.backup.postgresql.drill.server import TemporaryServer, remove_folder
+from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
+from matriarch.backup.postgresql.recovery.source import RecoverySource
+from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
+from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes, shell_command
+from matriarch.backup.postgresql.wal_archive.socket_server import serve
+from matriarch.common.cancellation import in_thread
+from matriarch.postgres.lsn import SEGMENT_SIZE
+
+CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.
+_FETCH_TIMEOUT = 600  # Seconds that PostgreSQL waits for one file. Longer than the fetcher waits for anything.
+_STORE_OUTAGE = 20.0  # Seconds that one call waits for the store. The fetcher's own backoff then takes over.
+_RESTARTPOINT_TIMEOUT = 120.0  # seconds
+_RESTARTPOINT_POLL = 0.02  # seconds
+_AMPLE_FREE_BYTES = 4 << 30  # More WAL than this is not replayed during one restartpoint.
+
+
+class PlanFetcher(Fetcher):
+    """Fetch the WAL of a recovery plan, `ahead` segments in advance, and report the progress of its replay."""
+
+    waits_for_free_space = False
+
+    def __init__(self, source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, *, ahead: int = 2) -> None:
+        system = int(plan.opened.body.origin.system_identifier)
+        parallel = min(ahead, 4)
+        open_wal = partial(source.open_wal, system, outage=_STORE_OUTAGE, connections=parallel + 2)
+        super().__init__(
+            open_wal,
+            lambda: system,
+            place.spool,
+            prefetch=ahead * SEGMENT_SIZE,
+            parallel=parallel,
+            pg_wal=place.data / "pg_wal",
+        )
+        self.failures: list[FetchResult] = []
+        self._tracker = source.tracker
+        self._server = place
+
+    async def fetch(self, text: str) -> FetchResult:
+        await self._await_restartpoint()
+        result = await super().fetch(text)
+        tracker = self._tracker
+        if result.word == "no":
+            self.failures.append(replace(result, text=f"{text}: {result.text.rstrip('.')}"))
+        elif self._server.account is not None:
+            self._server.account.own(self._spool)
+        if result.word == "ok" and "." not in text and tracker.bytes_total:
+            tracker.count(min(SEGMENT_SIZE, tracker.bytes_total - tracker.bytes_done))  # The total is an estimate.
+        return result
+
+    async def _await_restartpoint(self) -> None:
+        """On a small disk, pause the replay while PostgreSQL writes the restartpoint that removes replayed WAL."""
+        if shutil.disk_usage(self._server.data).free > _AMPLE_FREE_BYTES:
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_RESTARTPOINT_TIMEOUT):
+                while is_in_restartpoint(self._server.log_lines.copy()):  # noqa: ASYNC110 - A thread reads the log.
+                    await asyncio.sleep(_RESTARTPOINT_POLL)
+
+    @contextlib.asynccontextmanager
+    async def serving(self) -> AsyncIterator[None]:
+        """Answer the server's restore_command during the block. Prefetched files are removed afterwards."""
+        socket = _socket(self._server)
+        listener = await serve(socket, None, self)
+        try:
+            async with serving_pipes(socket, self):
+                yield
+        finally:
+            listener.close()
+            for download in list(self._downloads.values()):
+                download.cancel()
+            await in_thread(lambda: remove_folder(self._spool))
+
+
+def is_in_restartpoint(log_lines: Sequence[str]) -> bool:
+    """Return whether the log shows a restartpoint that has neither completed nor failed."""
+    for line in reversed(log_lines):
+        if line.startswith(("LOG:  restartpoint complete", "ERROR:", "FATAL:", "PANIC:")):
+            return False
+        if line.startswith("LOG:  restartpoint starting"):
+            return True
+    return False
+
+
+def restore_command(server: TemporaryServer) -> str:
+    """Return the command with which this server asks its PlanFetcher for a file."""
+    client = shutil.which(Path(CLIENT).name) or shutil.which(CLIENT)
+    if client is None:
+        return shell_command(_socket(server))
+    return f"{client} --socket {_socket(server)} --timeout {_FETCH_TIMEOUT} fetch %f %p"
+
+
+def _socket(server: TemporaryServer) -> Path:
+    return server.sockets / "wal"

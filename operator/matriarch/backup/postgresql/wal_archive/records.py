@@ -1,0 +1,92 @@
+"""Read the records of consecutive WAL segments, including those that span pages and segments. Pure."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+
+from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE
+
+_PAGE_HEADER = struct.Struct("=8xQI")  # address, and the remaining length of a record from the previous page
+_SHORT_PAGE_HEADER_BYTES = 24
+_LONG_PAGE_HEADER_BYTES = 40  # on a segment's first page
+_LENGTH = struct.Struct("=I")
+_RECORD_HEADER_BYTES = 24
+_INFO_OFFSET = 16
+_MANAGER_OFFSET = 17
+
+_TRANSACTION_MANAGER = 1
+_TRANSACTION_ENDS = (0x00, 0x20, 0x30, 0x40)  # COMMIT, ABORT, COMMIT_PREPARED and ABORT_PREPARED
+_FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
+_EPOCH = datetime(2000, 1, 1, tzinfo=UTC)
+
+
+class Record(NamedTuple):
+    lsn: int
+    data: bytes
+
+    @property
+    def manager(self) -> int:
+        return self.data[_MANAGER_OFFSET]
+
+    @property
+    def operation(self) -> int:
+        """The kind of record within its resource manager, without the flag that heap and transaction records have."""
+        return self.data[_INFO_OFFSET] & 0x70
+
+    @property
+    def ends_transaction(self) -> bool:
+        return self.manager == _TRANSACTION_MANAGER and self.operation in _TRANSACTION_ENDS
+
+
+def transaction_time(record: bytes) -> datetime:
+    """Return the time in a commit or abort record."""
+    at = _RECORD_HEADER_BYTES
+    while record[at] < 254:
+        at += _FIELD_SIZES[record[at]]
+    (microseconds,) = struct.unpack_from("=q", record, at + _FIELD_SIZES[record[at]])
+    return _EPOCH + timedelta(microseconds=microseconds)
+
+
+def read_records(start: int, segments: Iterable[bytes]) -> Iterator[Record]:
+    """Yield the whole records of the segments, of which the first begins at the LSN `start`."""
+    begun_lsn = 0
+    begun = bytearray()  # the part of a record on the previous pages
+    for page_lsn, page in _pages(start, segments):
+        at = _SHORT_PAGE_HEADER_BYTES if page_lsn % SEGMENT_SIZE else _LONG_PAGE_HEADER_BYTES
+        _, remaining = _PAGE_HEADER.unpack_from(page)
+        if remaining and begun:
+            begun += page[at : at + remaining]
+        if at + remaining > PAGE_SIZE:
+            continue
+        if remaining and begun:  # After a crash, a page may also leave the previous record unfinished.
+            yield Record(begun_lsn, bytes(begun))
+        begun.clear()
+        at += _aligned(remaining)
+        while at < PAGE_SIZE:
+            (length,) = _LENGTH.unpack_from(page, at)
+            if length < _RECORD_HEADER_BYTES:  # zeros after a segment switch
+                break
+            if at + length > PAGE_SIZE:
+                begun_lsn = page_lsn + at
+                begun += page[at:]
+                break
+            yield Record(page_lsn + at, page[at : at + length])
+            at += _aligned(length)
+
+
+def _pages(start: int, segments: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+    """Yield the pages that are in use, each with its LSN."""
+    for index, segment in enumerate(segments):
+        for offset in range(0, SEGMENT_SIZE, PAGE_SIZE):
+            lsn = start + index * SEGMENT_SIZE + offset
+            address, _ = _PAGE_HEADER.unpack_from(segment, offset)
+            if address != lsn:
+                break
+            yield lsn, segment[offset : offset + PAGE_SIZE]
+
+
+def _aligned(size: int) -> int:
+    return (size + 7) & ~7
