@@ -18,6 +18,7 @@ from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
 from matriarch.cli.startup import skip_needless_validation
+from matriarch.cli.store_syntax import BUCKET_SCHEMES, clean_endpoint, refuse_keys
 from matriarch.cli.terminal import fail, usage
 from matriarch.common.errors import MatriarchError
 
@@ -141,6 +142,12 @@ class _Command(TyperCommand):
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         skip_needless_validation(self.get_params(ctx))
+        try:
+            for argument in args:  # A URL in the wrong place would be quoted as an invalid argument.
+                if argument.lower().startswith(BUCKET_SCHEMES) and "://" in argument:
+                    refuse_keys(argument)
+        except MatriarchError as error:
+            fail(error)
         return super().parse_args(ctx, args)
 
     def _position_in_sections(self, parameter: Any) -> int:
@@ -177,6 +184,10 @@ class _Command(TyperCommand):
         if "" in (file, context):  # as in --context=$UNSET, which must not select the current context
             usage("--context or --kubeconfig is empty. Check for an unset shell variable.")
         try:
+            # Commands repeat these two in their advice, in files and in resources.
+            refuse_keys(ctx.params.get("store") or "")
+            if "endpoint" in ctx.params:
+                ctx.params["endpoint"] = clean_endpoint(ctx.params["endpoint"])
             with using(KubeconfigChoice(file, context, ctx.params.get("namespace"))):
                 return super().invoke(ctx)
         except MatriarchError as error:  # raised outside the main work, for example by a bad store URL or key file

@@ -8,6 +8,7 @@ These classes are part of a Job's payload (`jobs/spec.py`), so their field names
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -16,6 +17,13 @@ from typing import Any, ClassVar, Literal, Self
 from matriarch.common.jsonclass import LEFT_OUT
 
 STORE_FOLDER = "/etc/matriarch/store"
+
+
+def without_userinfo(endpoint: str) -> str:
+    """Remove `KEY:SECRET@` from an endpoint. No store takes its keys from there, and messages quote the endpoint."""
+    return re.sub(r"(?<=://)[^/?#]*@", "", endpoint, count=1)
+
+
 LOCAL_PATH = "/var/lib/matriarch-backups"  # where a Pod mounts the volume of a `local` store
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Annotated, ClassVar, Literal
 
-from pydantic import Field
+from pydantic import AfterValidator, Field
 
 from matriarch.api.model import Expected, Model, ObjectName, Quantity, Rule, SecretKey, at_least, list_map
 from matriarch.common import store_kinds
@@ -24,6 +24,7 @@ Endpoint = Annotated[
     str,
     Field(max_length=512, pattern=r"^https?://[^/?#\s]+/?$"),
     Expected("must be a URL with a scheme and without a bucket or path, such as https://storage.example.com:9000"),
+    AfterValidator(store_kinds.without_userinfo),
 ]
 AzureEndpoint = Annotated[
     str,

@@ -1,13 +1,13 @@
-"""Parse the address of a store, as in --store."""
+"""Parse the address of a store, as in --store. No error quotes it, because it may have been pasted with keys."""
 
 from __future__ import annotations
 
 import os
 import re
 from pathlib import Path
-from urllib.parse import parse_qs, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qs, unquote, urlsplit
 
-from matriarch.cli.store_syntax import BUCKET_SCHEMES, BUCKET_URL_FORMS
+from matriarch.cli.store_syntax import BUCKET_SCHEMES, BUCKET_URL_FORMS, clean_endpoint, refuse_keys
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.typed_time import to_rfc3339
@@ -22,33 +22,30 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
     Credentials come from the cloud's usual environment variables. `?as-of=2026-03-01T14:05:00Z` after an S3 prefix
     reads the bucket as of that time. Raises Refused (BadSpec).
     """
+    refuse_keys(text)
     if text.lstrip().lower().startswith("azure:"):
         return StoreSpec(azure=_azure(text.strip(), endpoint))
     if "://" in text and not text.lstrip().lower().startswith((*BUCKET_SCHEMES, "file:")):
-        raise Refused(  # The text is not quoted, because it may be a database URL with a password.
-            f"The value of --store is not a valid store URL. Use {_STORE_FORMS}.",
-            reason=Reason.BAD_SPEC,
-        )
+        raise _invalid_url()
     try:
         parts = urlsplit(text)
-    except ValueError as error:
-        raise Refused(f"{text} is not a valid store URL: {error}.", reason=Reason.BAD_SPEC) from None
+    except ValueError:
+        raise _invalid_url() from None
     if parts.scheme == "s3":
-        if not parts.netloc:
-            raise Refused(f"{text} has no bucket name. Use s3://bucket/prefix.", reason=Reason.BAD_SPEC)
+        _require_bucket(parts)
         endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL")
         prefix = unquote(parts.path).strip("/")
         asked = parse_qs(parts.query.replace("+", "%2B"), keep_blank_values=True)  # a time zone, not a space
         if set(asked) - {"as-of", "sse", "kms-key-id"}:
             raise Refused(
-                f"{text} has an unsupported query parameter. The supported ones are as-of, sse and kms-key-id.",
+                "The value of --store has an unsupported query parameter. Use only as-of, sse and kms-key-id.",
                 reason=Reason.BAD_SPEC,
             )
         moment = to_rfc3339(asked["as-of"][0]) if "as-of" in asked else None
         where = S3Store(
             bucket=parts.netloc,
             prefix=prefix,
-            endpoint=endpoint,
+            endpoint=clean_endpoint(endpoint),
             credentials="",
             as_of=moment,
             encryption=_server_side_encryption(asked),
@@ -57,12 +54,21 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
     if parts.scheme == "gs":
         return StoreSpec(gcs=_gcs(text, endpoint))
     if parts.scheme not in ("", "file"):
-        raise Refused(
-            f"{text} is not a valid store URL. Use {_STORE_FORMS}.",
-            reason=Reason.BAD_SPEC,
-        )
+        raise _invalid_url()
     path = unquote(parts.path) if parts.scheme == "file" else text
     return StoreSpec(local=LocalStore(path=str(Path(path).expanduser().absolute())))
+
+
+def _invalid_url() -> Refused:
+    return Refused(f"The value of --store is not a valid store URL. Use {_STORE_FORMS}.", reason=Reason.BAD_SPEC)
+
+
+def _require_bucket(url: SplitResult) -> None:
+    if not re.fullmatch(r"[\w.-]+|arn:[\w.:-]+", url.netloc):
+        raise Refused(
+            f"The value of --store has no bucket name, or an invalid one. Use {url.scheme}://bucket/prefix.",
+            reason=Reason.BAD_SPEC,
+        )
 
 
 def _server_side_encryption(query: dict[str, list[str]]) -> ServerSideEncryption | None:
@@ -78,8 +84,7 @@ def _server_side_encryption(query: dict[str, list[str]]) -> ServerSideEncryption
 
 def _gcs(text: str, endpoint: str | None) -> GcsStore:
     parts = urlsplit(text)
-    if not parts.netloc:
-        raise Refused(f"{text} has no bucket name. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
+    _require_bucket(parts)
     if "as-of" in parse_qs(parts.query, keep_blank_values=True):
         raise Refused(
             "as-of is supported only for S3 buckets. Omit it, and see docs/backup/stores.md for how to recover "
@@ -87,18 +92,19 @@ def _gcs(text: str, endpoint: str | None) -> GcsStore:
             reason=Reason.BAD_SPEC,
         )
     if parts.query:
-        raise Refused(f"{text} has an unsupported query parameter. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
+        raise Refused(
+            "The value of --store has an unsupported query parameter. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC
+        )
     return GcsStore(
         bucket=parts.netloc,
         prefix=unquote(parts.path).strip("/"),
         project=os.environ.get("GOOGLE_CLOUD_PROJECT"),
-        endpoint=endpoint or os.environ.get("STORAGE_EMULATOR_HOST"),
+        endpoint=clean_endpoint(endpoint or os.environ.get("STORAGE_EMULATOR_HOST")),
         credentials="",
     )
 
 
 def _azure(text: str, endpoint: str | None) -> AzureStore:
-    """Parse an Azure URL. No error quotes it or the endpoint, because either may have been pasted with a SAS token."""
     from matriarch.repository.stores import azure_credentials as azure
 
     if "?" in text:

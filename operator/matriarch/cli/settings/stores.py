@@ -13,6 +13,7 @@ from matriarch.cli.settings import backup
 from matriarch.cli.settings.project import PROJECT_NAMES, Project, read_file
 from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.settings.variables import Settings, bad_value, quoted
+from matriarch.cli.store_syntax import clean_endpoint
 from matriarch.cli.terminal import warn
 from matriarch.common.errors import Refused
 from matriarch.common.store_kinds import BUCKET_KINDS
@@ -77,7 +78,8 @@ def _listed_stores(project: Project, endpoint: str | None) -> list[StoreSpec]:
 
 
 def _s3_endpoint(project: Project, flag: str | None) -> str | None:
-    return flag or project.get("BACKUP_S3_ENDPOINT") or project.get("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
+    setting = project.get("BACKUP_S3_ENDPOINT") or project.get("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
+    return clean_endpoint(flag or setting)
 
 
 def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec]:
@@ -95,7 +97,7 @@ def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec
         url = _s3_endpoint(project, endpoint)
         stores.append(StoreSpec(s3=S3Store(bucket=s3.bucket, region=s3.region, endpoint=url, credentials=secrets)))
     if gcs := backup.read_gcs(settings):
-        url = endpoint or project.get("STORAGE_EMULATOR_HOST")
+        url = clean_endpoint(endpoint or project.get("STORAGE_EMULATOR_HOST"))
         secrets = _gcs_credentials(project)
         bucket = GcsStore(bucket=gcs.bucket, project=gcs.project, endpoint=url, credentials=secrets)
         stores.append(StoreSpec(gcs=bucket))

@@ -11,7 +11,7 @@ from matriarch.common.errors import Refused
 PREFIXES = ("BACKUP_", "REPLICATION_")
 BOOLEANS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
 _MAX_QUOTED_LENGTH = 80
-_MAY_HOLD_SECRET = re.compile(r"[=\n{]|.@")  # another assignment or line, JSON, or user@host
+_MAY_HOLD_SECRET = re.compile(r"[=\n{]|.@|%40")  # another assignment or line, JSON, or user@host
 
 
 @dataclass(slots=True)

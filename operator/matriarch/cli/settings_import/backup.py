@@ -55,7 +55,10 @@ def _s3(cluster: str, settings: Settings, secrets: list[Object]) -> list[Object]
             settings.notes.untranslated.append("BACKUP_S3_ENDPOINT is ignored: BACKUP_S3_BUCKET is not set.")
         return []
     s3: Object = {"bucket": found.bucket}
-    expected = "a URL without a bucket or path, such as https://storage.example.com:9000"
+    expected = (
+        "a URL such as https://storage.example.com:9000, without a bucket, a path or the keys, which belong in "
+        "BACKUP_S3_ACCESS_KEY and BACKUP_S3_SECRET_KEY"
+    )
     if endpoint := settings.matching("BACKUP_S3_ENDPOINT", r"https?://[^/?#@\s]+/?", expected):
         s3["endpoint"] = endpoint
     else:

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from matriarch.common.store_kinds import BUCKET_KINDS
+from matriarch.common.store_kinds import BUCKET_KINDS, without_userinfo
 from matriarch.decide.objects import Manifest, without_none
 from matriarch.decide.verdict import Verdict
 
@@ -40,10 +40,13 @@ class _Bucket:
     settings: Manifest
 
     @property
+    def endpoint(self) -> str:
+        return without_userinfo(self.settings.get("endpoint", ""))
+
+    @property
     def server(self) -> tuple[str, str, str]:
         """What receives the credentials. Without an endpoint, an Azure account determines the host."""
-        endpoint = self.settings.get("endpoint", "").rstrip("/").lower()
-        return self.kind, endpoint, self.settings.get("account", "")
+        return self.kind, self.endpoint.rstrip("/").lower(), self.settings.get("account", "")
 
     @property
     def name(self) -> tuple[str, ...]:
@@ -98,7 +101,7 @@ def choose_store(recorded: Manifest, present: Sequence[Manifest], *, secrets_exi
     if reassigned is None:
         return recorded
     message = (
-        f"The Backup is in {earlier.name[-1]} at {earlier.settings.get('endpoint', 'the default endpoint')}, but the "
+        f"The Backup is in {earlier.name[-1]} at {earlier.endpoint or 'the default endpoint'}, but the "
         f"cluster now uses Secret {reassigned} only for another server. Add that bucket and its credentials to the "
         "cluster's spec.backup.stores, or restore with source.store."
     )

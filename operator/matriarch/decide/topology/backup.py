@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
+from matriarch.common.store_kinds import without_userinfo
 from matriarch.decide.jobs import Phase
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Verdict
@@ -61,10 +62,15 @@ def is_archived(segment: str, last_archived: str | None) -> bool:
 
 def spec_to_restore(cluster: Mapping[str, Any], members: Collection[str]) -> str:
     """Return the cluster's spec as JSON, with its engine, and with enough shards for these members."""
-    spec = cluster["spec"]
+    spec = json.loads(json.dumps(cluster["spec"]), object_hook=_without_endpoint_keys)
     engine = cluster["status"]["topology"].get("engine")
     if COORDINATOR in members:
         shards = max((int(name[1:]) for name in members if name != COORDINATOR), default=1)
         sharded = {**spec["replication"].get("sharded", {}), "engine": engine, "shards": shards}
         spec = {**spec, "replication": {**spec["replication"], "sharded": sharded}}
     return json.dumps(spec, sort_keys=True)
+
+
+def _without_endpoint_keys(part: dict[str, Any]) -> dict[str, Any]:
+    is_bucket = "bucket" in part and "endpoint" in part
+    return {**part, "endpoint": without_userinfo(part["endpoint"])} if is_bucket else part
