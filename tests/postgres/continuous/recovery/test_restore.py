@@ -72,6 +72,7 @@ def test_plain_restore_goes_to_the_end_unless_the_database_was_emptied(new_serve
 @pytest.mark.parametrize("last_commit", ["before the backup", "in the same segment", "in an earlier segment"])
 def test_dropped_database_returns_although_nothing_was_committed_after_the_target(new_server, new_project, last_commit):
     server = new_server(15)
+    server.sql("CREATE DATABASE other")
     server.add_note(1)
     project = new_project(server, BACKUP_SCHEDULE="off")
     project.serve().await_event("BaseBackupComplete")
@@ -83,9 +84,12 @@ def test_dropped_database_returns_although_nothing_was_committed_after_the_targe
     before_mistake = server.now()
     server.sql("DROP DATABASE shop WITH (FORCE)", database="postgres")
 
+    other = ("--to", server.url(database="other"), "--database", "shop")
+    project.run("restore", "--target-time", before_mistake, "--table", "note", "--into-schema", "before", *other)
     project.run("restore", "--yes", "--target-time", before_mistake)
 
     assert server.notes() == expected
+    assert server.sql("SELECT count(*) FROM before.note", database="other") == [str(len(expected))]
 
 
 def test_empty_successor_does_not_hide_the_lost_servers_archive(new_server, new_project):
@@ -223,17 +227,18 @@ def test_directory_is_recovered_without_the_compiled_client(new_server, new_proj
     project = new_project(server)
     serve = project.serve()
     serve.await_event("BaseBackupComplete")
-    earlier = server.add_note(1)
-    project.await_archived(server.add_note(2))
     serve.stop()
+    earlier = server.add_note(1)  # The command archives this itself.
+    server.sql("DROP DATABASE shop", database="postgres")
+
+    project.run("restore", "--to-directory", server.data.with_name("new"), "--target-time", earlier)
     server.stop()
     shutil.rmtree(server.data)
-
     project.run("restore", "--to-directory", server.data, "--target-time", earlier)
     with (server.data / "postgresql.auto.conf").open("a") as file:
         file.write(f"listen_addresses = '127.0.0.1'\nport = {server.port}\n")
     (server.data / "pg_hba.conf").write_text("host all all 127.0.0.1/32 trust")
-    command = [sys.executable, "-m", "matriarch.cli.main", "wal", "--store", project.store_path]
+    command = [sys.executable, "-m", "matriarch.cli.main", "wal"]
     if server.account:  # `wal` runs as the server's user, who may lack access to this Python.
         subprocess.run(["chown", "-R", "nobody", server.data], check=True)
         reading = [f"--{kind}-caps=+dac_read_search" for kind in ("inh", "ambient")]
