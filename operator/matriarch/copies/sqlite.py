@@ -20,6 +20,7 @@ from matriarch.backup.sqlite.restore import check_counts, download, staging_file
 from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.database_url import require_file
 from matriarch.common.errors import Corrupt
+from matriarch.common.scratch import keeping_reserve, require_scratch
 from matriarch.copies.request import NOT_COPIED, WAS_SCRUBBED, CopyRequest, NeedsConfirmation, source_error
 from matriarch.copies.sqlite_provenance import read_provenance, write_provenance
 from matriarch.copies.sqlite_scrub import scrub
@@ -68,7 +69,7 @@ def copy(request: CopyRequest, path: Path, scratch: Path | None) -> ScrubCheck |
     provenance = read_provenance(path).refreshed_from(read_provenance(source))
     with staging_file(path) as (staged, file):
         if request.scrub is None:
-            download(request.store, request.backup, file, request.tracker, request.stop)
+            download(request.store, request.backup, keeping_reserve(file, path.parent), request.tracker, request.stop)
         else:
             check = _write_scrubbed(request, staged, file.fileno(), scratch)
         application_id = os.pread(file.fileno(), 4, _APPLICATION_ID)
@@ -109,6 +110,8 @@ def _write_scrubbed(request: CopyRequest, staged: Path, descriptor: int, folder:
         check_counts(scratch.writer, request.backup)
         check = scrub(scratch.writer, request.scrub, request.scrub_policy, request.tracker)
         request.tracker.step("Rewriting")
+        pages = scratch.writer.pragma("page_count") - scratch.writer.pragma("freelist_count")
+        require_scratch(staged.parent, pages * scratch.writer.pragma("page_size"))
         scratch.writer.execute("VACUUM INTO ?", (str(staged),))
     os.pwrite(descriptor, journal_format, _JOURNAL_FORMAT)
     return check

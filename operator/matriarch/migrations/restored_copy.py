@@ -30,7 +30,7 @@ from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.common.scratch import require_scratch
+from matriarch.common.scratch import require_scratch, watching_reserve
 from matriarch.common.stalls import time_limit
 from matriarch.decide.public_errors import NO_FOREIGN_SERVERS
 from matriarch.decide.restore.pitr import LATEST
@@ -146,13 +146,14 @@ async def restored_copy(
     opened = await asyncio.to_thread(find_trusted, store, backup, keys, allow_unencrypted, None)
     if opened.body.sqlite is not None:
         async with temporary_folder(options.scratch) as folder:
-            require_scratch(folder, opened.body.size)
+            require_scratch(folder, 2 * opened.body.size)
             path = folder / "copy.db"
             original = folder / "original.db"
             await in_thread(lambda: unpack_checked(store, opened, path, tracker, stop))
             with translate_errors(original):
                 await in_thread(lambda: shutil.copyfile(path, original))
-            yield Copy(f"file:{path}", f"file:{original}")
+            async with watching_reserve(folder):
+                yield Copy(f"file:{path}", f"file:{original}")
         return
     async with _isolated_server(options) as server:
         task = RestoreTask(

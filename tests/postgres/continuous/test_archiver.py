@@ -9,12 +9,11 @@ import time
 
 import pytest
 
-from dev.host import MissingPrerequisiteError
-from dev.machine.privileges import is_privileged
 from dev.servers import s3
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from tests.postgres.backup.faultproxy import Fault, in_front_of
 from tests.postgres.continuous.machine import bucket_settings, eventually
+from tests.support.small_disk import leave_free, small_disk
 
 SMALL_WAL = "max_wal_size = 64MB"
 
@@ -191,20 +190,32 @@ def test_reverted_server_starts_a_new_generation(new_server, new_project, folder
 
 
 def test_local_store_keeps_a_reserve(new_server, new_project):
-    if not is_privileged():
-        raise MissingPrerequisiteError("this test mounts a small file system", "root")
     server = new_server(15)
     project = new_project(server)
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=200m", "tmpfs", project.store_path], check=True)
-    try:
+    with small_disk(project.store_path, 200) as disk:
         serve = archiving(project)
-        free = shutil.disk_usage(project.store_path).free
-        (filler := project.store_path / "other-program").write_bytes(bytes(free - (10 << 20)))
+        filler = leave_free(disk, 10)
         segments = len(read_listing(project.store()).segments)
         written = server.add_note(1)
         serve.await_event("ContinuousBackupFailed")
         assert len(read_listing(project.store()).segments) == segments
         filler.unlink()
         project.await_archived(written)
-    finally:
-        subprocess.run(["umount", "--lazy", project.store_path], check=True)
+
+
+def test_wal_that_waits_for_a_full_store_does_not_take_its_reserve(new_server, new_project):
+    """The store may be on the server's disk, and max_wal_size is far larger than its reserve."""
+    server = new_server(15)
+    project = new_project(server)
+    with small_disk(project.store_path, 200) as disk:
+        serve = archiving(project)
+        filler = leave_free(disk, 10)
+        server.add_note(1)
+        serve.await_event("ContinuousBackupFailed")
+        server.write_segments(8)
+        retained = "SELECT max(pg_current_wal_lsn() - restart_lsn) FROM pg_replication_slots"
+        eventually(lambda: int(server.sql(retained)[0]) <= 4 << 24, "the slot releases the WAL")
+        filler.unlink()
+        project.await_archived(server.add_note(2))
+        project.run("restore", "--yes")
+        assert server.notes() == [1, 2]

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from matriarch.decide.backup.continuous_wal import Coverage, WalSample, is_base_due, slot_position
+from matriarch.decide.backup.continuous_wal import Coverage, WalSample, is_base_due, retained_wal_limit, slot_position
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
@@ -83,3 +83,8 @@ def test_base_backup_is_due(hours_old, connected_from, archived, is_due):
     stop = 10 * SEGMENT_SIZE + 100
     bases = [BaseBackup(id="b", timeline=1, stop=stop, finished=NOW - timedelta(hours=age)) for age in hours_old]
     assert is_base_due(bases, connected_from * SEGMENT_SIZE, archived * SEGMENT_SIZE, NOW) == is_due
+
+
+@pytest.mark.parametrize(("free", "limit"), [(None, 1024), (4096, 1024), (300, 300), (0, 64)])
+def test_wal_that_waits_for_a_full_store_is_limited_by_its_free_space(free, limit):
+    assert retained_wal_limit(1024 << 20, free and free << 20) == limit << 20

@@ -12,11 +12,8 @@ from datetime import datetime
 from pathlib import Path
 
 from matriarch.backup.sqlite.scratch import Scratch
-from matriarch.common import progress
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.disk_reserve import disk_space
-from matriarch.common.errors import Refused
-from matriarch.common.reasons import Reason
+from matriarch.common.scratch import require_scratch
 from matriarch.sql.sqlite.database import table_names, translate_errors
 from matriarch.sql.sqlite.integrity import check_length
 from matriarch.sql.sqlite.live_file import LiveFile, Version
@@ -41,7 +38,7 @@ def copy_database(path: Path, copy: Scratch, stop: StopFlag) -> Copied:
         check_length(source, path)
         size = source.pragma("page_count") * source.pragma("page_size")
         with translate_errors(copy.description):
-            _require_space(copy, size)
+            require_scratch(copy.folder, size - os.fstat(copy.file.fileno()).st_size)
             if snapshot.version.uses_wal or snapshot.version.hot_journal or not size:
                 copy.file.truncate(0)  # An earlier attempt may have left anything.
                 with copy.writer.backup("main", source, "main") as copying:
@@ -54,22 +51,6 @@ def copy_database(path: Path, copy: Scratch, stop: StopFlag) -> Copied:
     copy.file.seek(0)
     blocked_seconds = snapshot.file.blocked_seconds
     return Copied(tables=tables, version=snapshot.version, time=snapshot.time, blocked_seconds=blocked_seconds)
-
-
-def _require_space(copy: Scratch, size: int) -> None:
-    """The temporary directory often shares its disk with the database.
-
-    A nearly full disk must not end the backups of a small database, so a copy may always take half of the free space.
-    """
-    space = disk_space(copy.folder)
-    needed = size - os.fstat(copy.file.fileno()).st_size
-    if space is None or space.fits(needed) or needed <= space.free // 2:
-        return
-    raise Refused(
-        f"A temporary copy of the database needs {progress.size(size)}, which would leave too little of the "
-        f"{progress.size(space.free)} that are free in {copy.folder}. Free some space, or set TMPDIR to another disk.",
-        reason=Reason.NO_ROOM,
-    )
 
 
 def _copy_differences(source: LiveFile, copy: Scratch, size: int, stop: StopFlag) -> None:

@@ -22,6 +22,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.folder_owner import make_folder
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch import keeping_reserve
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.sqlite.pages import format_time
 from matriarch.jobs.result import RestoreResult
@@ -59,7 +60,10 @@ def restore(request: RestoreRequest) -> RestoreResult:
     check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")
     check_target(path, task)
     with staging_file(path) as (staged, file):
-        tables, rows = _fill(request.store, opened, request.state, staged, file, request.tracker, request.stop)
+        # The application's own database may use the reserve: it is stopped, and needs its data first.
+        is_copy = task.mode == "new" and opened.body.sqlite is not None and opened.body.sqlite.path != str(path)
+        output = keeping_reserve(file, path.parent) if is_copy else file
+        tables, rows = _fill(request.store, opened, request.state, staged, output, request.tracker, request.stop)
         request.stop.check()
         request.tracker.step("Switching")
         check_target(path, task)
@@ -106,7 +110,7 @@ def unpack_checked(
     """
     with database.translate_errors(path), open(path, "x+b", opener=lambda p, flags: os.open(p, flags, 0o600)) as file:
         try:
-            return _fill(store, opened, state, path, file, tracker, stop)
+            return _fill(store, opened, state, path, keeping_reserve(file, path.parent), tracker, stop)
         except BaseException:
             path.unlink()
             raise

@@ -17,6 +17,7 @@ from typing import IO
 import apsw
 
 from matriarch.common.cancellation import StopFlag
+from matriarch.common.scratch import keeping_reserve
 from matriarch.sql.sqlite.database import open_copy, translate_errors
 
 
@@ -63,4 +64,4 @@ def scratch_database(folder: Path | None = None) -> Iterator[Scratch]:
             writer.execute("PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF").fetchall()
         finally:
             Path(name).unlink()
-        yield Scratch(file, writer, folder, description, name, cleanup)
+        yield Scratch(keeping_reserve(file, folder), writer, folder, description, name, cleanup)

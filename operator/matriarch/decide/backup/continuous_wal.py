@@ -16,6 +16,7 @@ MAX_BASE_AGE = timedelta(days=7)
 MIN_BASE_AGE = timedelta(days=1)
 MAX_REPLAYED_SEGMENTS = 2000
 """A server with a commit in every interval closes about this many in a day, and a recovery fetches each of them."""
+_ALWAYS_RETAINED = 4 * SEGMENT_SIZE  # With its default min_wal_size, a server has that many files in any case.
 MAX_BASES_PER_HOUR = 3
 """A store that is too slow causes one gap after another, and base backups would slow it down further."""
 
@@ -79,6 +80,17 @@ class Coverage:
     def _covered(self, archived: int) -> WalSample | None:
         reached = [need for need in self._by_need if need <= archived]
         return self._by_need[max(reached)] if reached else None
+
+
+def retained_wal_limit(max_wal_size: int, free_in_full_store: int | None) -> int:
+    """Return how much WAL may wait on the server. `free_in_full_store` is None unless a local store refuses WAL.
+
+    The store may be on the server's disk. The WAL that waits then takes at most half of the reserve, because the free
+    space falls as the WAL grows.
+    """
+    if free_in_full_store is None:
+        return max_wal_size
+    return min(max_wal_size, max(free_in_full_store, _ALWAYS_RETAINED))
 
 
 def slot_position(archived: int, flushed: int, limit: int) -> int:

@@ -27,7 +27,7 @@ from matriarch.common.cancellation import StopFlag, in_thread, together
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.continuous_wal import Coverage, is_base_due, slot_position
+from matriarch.decide.backup.continuous_wal import Coverage, is_base_due, retained_wal_limit, slot_position
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import generations
@@ -222,7 +222,11 @@ class _Connection:
 
     @property
     def _is_far_behind(self) -> bool:
-        return self._coverage.latest.flushed - self._archived > self._live.facts.max_wal_size
+        return self._coverage.latest.flushed - self._archived > self._wal_limit
+
+    @property
+    def _wal_limit(self) -> int:
+        return retained_wal_limit(self._live.facts.max_wal_size, self._folder.free_when_full)
 
     @property
     def _has_base(self) -> bool:
@@ -237,7 +241,7 @@ class _Connection:
                     await self._live.switch(self._coverage.latest)
                     self._progress.switched_at = time.monotonic()
                     await self._sample()
-                position = slot_position(self._archived, self._coverage.latest.flushed, self._live.facts.max_wal_size)
+                position = slot_position(self._archived, self._coverage.latest.flushed, self._wal_limit)
                 # Until the archive's end is known, it may need the earlier WAL that a new slot retains.
                 if position > held_from and (self._copier is not None or self._is_far_behind):
                     await self._live.advance_slot(position)
@@ -285,7 +289,7 @@ class _Connection:
             return Failure.of(error)
         return Failure(
             "ArchiveBehind",
-            f"More than {size(self._live.facts.max_wal_size)} of WAL (max_wal_size) is not archived, so the server no "
+            f"More than {size(self._wal_limit)} of WAL (at most max_wal_size) is not archived, so the server no "
             f"longer keeps it, and the archive may get a gap. {error}",
         )
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import shutil
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -12,7 +14,7 @@ from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import base_of
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.digests import short_digest
-from matriarch.common.errors import Refused
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.continuous_wal import MAX_BASES_PER_HOUR
 from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord
@@ -61,6 +63,7 @@ class ArchiveFolder:
         self.system = system
         self.store = open_store(spec, stop, outage=_STORE_OUTAGE)
         self.wal = open_reader(self.store, keys, system)
+        self._is_full = False
 
     def claim(self) -> str:
         """Claim the folder, and return the name of its replication slot. Raises Refused."""
@@ -99,7 +102,20 @@ class ArchiveFolder:
 
     def publish(self, name: WalName, data: bytes) -> None:
         """Raises Refused (SplitBrain) if the folder has other WAL under this name."""
-        self.wal.put(name, data)
+        try:
+            self.wal.put(name, data)
+        except Unavailable as error:
+            self._is_full = error.reason == Reason.STORE_FULL
+            raise
+        self._is_full = False
+
+    @property
+    def free_when_full(self) -> int | None:
+        """Return the free bytes on the disk of a local store that has refused the last file, and otherwise None."""
+        if self._is_full and self.spec.local is not None:
+            with contextlib.suppress(OSError):
+                return shutil.disk_usage(self.spec.local.path).free
+        return None
 
     def record_complete(self, next_segment: WalName, until: datetime) -> None:
         """Store that the segments before `next_segment` have every commit up to `until`."""

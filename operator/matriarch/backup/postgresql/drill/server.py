@@ -35,7 +35,7 @@ from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.common.scratch import require_scratch
+from matriarch.common.scratch import require_scratch, watching_reserve
 from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
 from matriarch.common.scratch_folder import remove_folder as remove_folder  # noqa: PLC0414
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
@@ -282,7 +282,8 @@ async def temporary_server(parent: Path | None = None, *, data: Path | None = No
     async with temporary_folder(parent) as folder, temporary_folder(socket_parent) as sockets:
         server = TemporaryServer(folder, sockets, data or folder / "data", None if data else find_account(folder))
         try:
-            yield server
+            async with contextlib.nullcontext() if data else watching_reserve(folder, server.stop):
+                yield server
         finally:
             await in_thread(server.stop)
             if server.account is not None:

@@ -31,7 +31,7 @@ from matriarch.common.files import fsync, is_disk_full
 from matriarch.common.folder_owner import make_folder, pass_owner_down
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.common.scratch import require_scratch
+from matriarch.common.scratch import require_destination, require_scratch
 from matriarch.common.workers import work
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST, Target
@@ -94,9 +94,11 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
         )
     check_before_restore(request.store, opened.manifest, is_latest=request.backup == "latest")
     contents, sources = merge_chain(request.store, opened, request.keys)
+    needed = sum(file.size for file in contents.files if not _is_omitted(request, file))
     if request.temporary:
-        needed = sum(file.size for file in contents.files if not _is_omitted(request, file))
         require_scratch(request.directory.parent, needed)
+    elif request.alone and request.reuse is None:  # Reused files may share their blocks.
+        require_destination(request.directory, needed)
     # A successful restore clears a failed check, so it must then compare every digest, as that check did.
     has_failed = failed_checks.read_failure(request.store, opened.manifest) is not None
     try:

@@ -25,6 +25,7 @@ from matriarch.common.backoff import backoff
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.common.scratch import keeping_reserve
 from matriarch.decide.sqlite.scan_pace import ScanCost, seconds_between_scans
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
@@ -196,7 +197,8 @@ class Shipper:
         """Return the time before which every commit is now in the store."""
         self._stored_stamp = None
         with contextlib.ExitStack() as cleanup:
-            pages = cleanup.enter_context(tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES))
+            spool = cleanup.enter_context(tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES))
+            pages = keeping_reserve(spool, Path(tempfile.gettempdir()))
             with undisturbed(self._path, self._stop, LOCK_TIMEOUT):
                 stamp = FileStamp.read(self._path)
                 is_settled = stamp is not None and stamp.is_settled
