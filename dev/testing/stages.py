@@ -68,8 +68,8 @@ SUITES = (
     Suite("e2e-parallel", ("tests/e2e/**",), workers=3, only_beside=True, end_to_end=True, in_core=True),
     Suite("e2e", ("tests/e2e/**",), end_to_end=True, in_core=True),
     Suite("faults", ("tests/faults/**",), end_to_end=True, own_kubernetes=True),
-    # One session builds the images of every release, and upgrades from each.
-    Suite("upgrade", ("tests/upgrade/**",), end_to_end=True, own_kubernetes=True, timeout_minutes=90),
+    # On a new machine, this session also builds the images of the latest release.
+    Suite("upgrade", ("tests/upgrade/**",), end_to_end=True, own_kubernetes=True, timeout_minutes=60),
 )
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import copy
 import json
 import subprocess
 import sys
@@ -20,14 +19,20 @@ from dev.clients.kubectl import Kubectl, KubectlError, Object, wait
 from dev.machine.ports import free_port
 from dev.servers import apiserver
 from matriarch.common.pki import create_ca
-from tests.compat.release import RELEASES, V0_3_FIRST, V0_3_SECOND, V0_4, V0_5, V0_6, Checkout, Release
+from tests.compat.release import LATEST, Checkout
 from tests.compat.surface import key_paths, metrics
 
-NAMESPACES = dict(zip(RELEASES, ("compat", "compat-2", "compat-3", "compat-4", "compat-5"), strict=True))
-"""Where each release's resources.yaml goes. The surface of a release includes the namespaces of earlier ones."""
 KINDS = ("objects", "secret_keys", "pod_commands", "job_exit_codes", "metrics")
-"""Keys of an observation and of surface.json. An item may be added to these sets, never removed."""
-_CLUSTERS_WITH_CA = {V0_3_SECOND: ("idle",), V0_4: ("serving",), V0_5: ("idle", "serving"), V0_6: ("idle", "serving")}
+"""Keys of an observation and of surface.json. An item may leave these sets only with an upgrade step."""
+_RESOURCES = LATEST.data / "resources"
+"""Each file gets a namespace of its name. No Pod runs here, so the files also have the statuses."""
+_CLUSTERS_WITH_CA = {
+    "kinds": ("idle",),
+    "import": ("serving",),
+    "tuning": ("idle", "serving"),
+    "passwords": ("idle", "serving"),
+    "shipping": ("serving",),
+}
 
 # `python -m`, with the controller's fixed port 8080 replaced by a free one.
 _LAUNCHER = """
@@ -63,25 +68,22 @@ spec: {policyName: keep-serving, validationActions: [Deny]}
 
 @dataclass(frozen=True, slots=True)
 class Controller:
-    """A running controller that was given resources.yaml."""
+    """A running controller that was given the release's resources."""
 
     kubectl: Kubectl
     port: int
     log: Path
 
-    def observe(self) -> dict[Release, dict[str, set[str]]]:
-        """Return what is there now for each release, by the keys in `KINDS` and `job_task_fields`."""
+    def observe(self) -> dict[str, set[str]]:
+        """Return what is there now, by the keys in `KINDS` and `job_task_fields`."""
         found: dict[str, set[str]] = {kind: set() for kind in (*KINDS, "job_task_fields")}
         found["metrics"] = metrics(http_get(self.port, "/metrics"))
         kinds = "secret,service,pod,persistentvolumeclaim,lease,deployment,job,configmap,databasecluster"
         items = json.loads(self.kubectl.run("get", kinds, "--all-namespaces", "-o", "json"))["items"]
-        by_release = {}
-        for release, namespace in NAMESPACES.items():
-            for item in (item for item in items if item["metadata"]["namespace"] == namespace):
-                for kind, text in _describe(item):
-                    found[kind].add(text)
-            by_release[release] = copy.deepcopy(found)
-        return by_release
+        for item in items:
+            for kind, text in _describe(item):
+                found[kind].add(text)
+        return found
 
 
 def http_get(port: int, path: str) -> str:
@@ -138,17 +140,17 @@ def _describe_job(job: Object, name: str) -> Iterator[tuple[str, str]]:
 
 
 @contextlib.contextmanager
-def running(checkout: Checkout, folder: Path, release: Release = RELEASES[-1]) -> Iterator[Controller]:
-    """Start an API server with the checkout's CRDs and the resources up to `release`, then the controller."""
+def running(checkout: Checkout, folder: Path) -> Iterator[Controller]:
+    """Start an API server with the checkout's CRDs and the release's resources, then the controller."""
     with apiserver.running(folder) as server:
         kubectl = Kubectl(server.kubeconfig)
         _install_definitions(kubectl, checkout)
-        for included in RELEASES[: RELEASES.index(release) + 1]:
-            _create_resources(kubectl, included.data / "resources.yaml", NAMESPACES[included])
-            for cluster in _CLUSTERS_WITH_CA.get(included, ()):
-                _create_ca(kubectl, cluster, NAMESPACES[included])
+        for file in sorted(_RESOURCES.glob("*.yaml")):
+            _create_resources(kubectl, file, namespace=file.stem)
+            for cluster in _CLUSTERS_WITH_CA.get(file.stem, ()):
+                _create_ca(kubectl, cluster, namespace=file.stem)
         controller = Controller(kubectl, free_port("127.0.0.1"), folder / "controller.log")
-        module = V0_3_FIRST.read("entry-points")["controller"]["module"]
+        module = LATEST.read("entry-points")["controller"]["module"]
         settings = {
             "KUBECONFIG": str(server.kubeconfig),
             "MATRIARCH_NAMESPACE": "default",

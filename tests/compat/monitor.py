@@ -11,7 +11,7 @@ from dev.machine.ports import free_port
 from tests.compat import sqlite
 from tests.compat.controller import http_get
 from tests.compat.postgres import Server, background
-from tests.compat.release import V0_3_SECOND, Checkout
+from tests.compat.release import LATEST, Checkout
 from tests.compat.surface import metrics
 
 ENGINES = ("postgresql", "sqlite")
@@ -46,7 +46,7 @@ def running(checkout: Checkout, engine: str, folder: Path) -> Iterator[Callable[
         "queries": [{"name": "items", "query": "SELECT count(*) FROM item", "database": "app"}],
     }
     (folder / "monitor.json").write_text(json.dumps(config))
-    command = [*checkout.module(V0_3_SECOND.read("entry-points")["monitor"]["module"]), str(folder / "monitor.json")]
+    command = [*checkout.module(LATEST.read("entry-points")["monitor"]["module"]), str(folder / "monitor.json")]
     with contextlib.ExitStack() as stack:
         if engine == "sqlite":
             sqlite.execute(folder / "app.db", "CREATE TABLE item (id integer PRIMARY KEY)")

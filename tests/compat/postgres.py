@@ -16,7 +16,7 @@ from unittest import mock
 from dev.clients.kubectl import wait
 from dev.containers import rootfs
 from dev.host import run, succeeds
-from tests.compat.release import V0_3_FIRST, Checkout
+from tests.compat.release import LATEST, V0_3_FIRST, Checkout
 from tests.postgres.backup.bed import install_tools
 
 DATABASE = "shop"
@@ -124,7 +124,7 @@ def archiver(checkout: Checkout, server: Server, store: Path, key: Path) -> Iter
         "spool": str(server.data.with_name("spool")),
         "leads": True,
     }
-    module = V0_3_FIRST.read("entry-points")["archiver"]["module"]
+    module = LATEST.read("entry-points")["archiver"]["module"]
     environment = checkout.environment({"MATRIARCH_ARCHIVE": json.dumps(settings)})
     with background(checkout.module(module), socket.with_suffix(".log"), environment):
         wait("the archiver's socket", socket.exists, timeout=60)

@@ -10,20 +10,26 @@ import json
 import tempfile
 from pathlib import Path
 
-from tests.compat.recorders import backups, migrations, projects, public_surface, servers, state, state_0_6, stores
-from tests.compat.release import V0_3_FIRST, V0_3_SECOND, V0_4, V0_5, V0_6, Checkout
+from tests.compat.recorders import (
+    backups,
+    migrations,
+    projects,
+    public_surface,
+    servers,
+    state,
+    state_0_6,
+    state_0_7,
+    stores,
+)
+from tests.compat.release import V0_3_FIRST, V0_3_SECOND, V0_4, V0_5, V0_6, V0_7, Checkout
 
 RECORDERS = {
-    V0_3_FIRST: {"surface": public_surface.record, "stores": stores.record},
-    V0_3_SECOND: {
-        "surface": public_surface.record,
-        "migrations": migrations.record,
-        "backups": backups.record,
-        "state": state.record,
-    },
-    V0_4: {"surface": public_surface.record, "state": state.record},
-    V0_5: {"surface": public_surface.record, "projects": projects.record, "servers": servers.record},
-    V0_6: {"surface": public_surface.record, "state": state_0_6.record},
+    V0_3_FIRST: {"stores": stores.record},
+    V0_3_SECOND: {"migrations": migrations.record, "backups": backups.record, "state": state.record},
+    V0_4: {"state": state.record},
+    V0_5: {"projects": projects.record, "servers": servers.record},
+    V0_6: {"state": state_0_6.record},
+    V0_7: {"surface": public_surface.record, "state": state_0_7.record},
 }
 """By release and name. The result goes into NAME.json. A recorder may also write NAME.tar.xz."""
 

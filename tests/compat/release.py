@@ -39,15 +39,6 @@ class Release:
     def read(self, name: str) -> Any:
         return json.loads((self.data / f"{name}.json").read_text())
 
-    def inherited_surface(self, kind: str) -> set[str]:
-        """Return the items of earlier releases, which this release's surface.json need not repeat."""
-        if kind == "crd_required_fields":  # the only set that may shrink
-            return set()
-        return {item for release in RELEASES[: RELEASES.index(self)] for item in release.read("surface").get(kind, ())}
-
-    def surface(self) -> dict[str, set[str]]:
-        return {kind: {*items, *self.inherited_surface(kind)} for kind, items in self.read("surface").items()}
-
     def pack(self, name: str, folder: Path) -> None:
         """Archive a folder. Files of the same name go next to each other, so that copies take almost no space."""
         with tarfile.open(self.data / f"{name}.tar.xz", "w:xz", preset=9) as archive:
@@ -81,7 +72,9 @@ V0_3_SECOND = Release("0.3.0-second", "f74c9749c33dda8e19241ba50329af5c47f6cb3f"
 V0_4 = Release("0.4.0", "9fd55fd232ca632f35949eed49cfe817a763f370")
 V0_5 = Release("0.5.0", "624e36879c63a1b3d887cda4368f970b66da788b")
 V0_6 = Release("0.6.0", "92163c0a44d7022ad1680df9ac8bc91a76f78d8e")
-RELEASES = (V0_3_FIRST, V0_3_SECOND, V0_4, V0_5, V0_6)
+V0_7 = Release("0.7.0", "da8c3b60d4921a258ba868f2faf7bef79e9830b6")
+LATEST = V0_7
+"""The release whose public names are kept, and from which the upgrade is tested."""
 
 
 @dataclass(frozen=True, slots=True)

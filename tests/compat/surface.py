@@ -126,8 +126,7 @@ def rest_api(checkout: Checkout) -> set[str]:
 _COMMANDS = r"""
 import importlib, sys, typer
 module = importlib.import_module(sys.argv[1].partition(":")[0])
-app = module.build_app() if hasattr(module, "build_app") else module.app  # Releases up to 0.6 build it on import.
-pending = [("matriarch", typer.main.get_command(app), None)]
+pending = [("matriarch", typer.main.get_command(module.build_app()), None)]
 for path, command, parent in pending:
     context = command.make_context(path, [], parent=parent, resilient_parsing=True)
     flags = [flag for each in command.get_params(context) for flag in (*each.opts, *each.secondary_opts)]
@@ -208,7 +207,6 @@ def job_fields(checkout: Checkout) -> set[str]:
     return set(job_protocol(checkout)["fields"])
 
 
-SINCE_0_3_SECOND = ("metric_names", "job_kinds", "job_fields")
 READERS: dict[str, Callable[[Checkout], set[str]]] = {
     reader.__name__: reader
     for reader in (
@@ -227,4 +225,4 @@ READERS: dict[str, Callable[[Checkout], set[str]]] = {
         job_fields,
     )
 }
-"""By their key in surface.json. An item may be added to these sets, never removed."""
+"""By their key in surface.json. An item may leave these sets only with an upgrade step."""

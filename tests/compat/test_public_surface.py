@@ -1,4 +1,4 @@
-"""Nothing that a program could use in a release has disappeared."""
+"""Nothing that a program could use in the latest release has disappeared without an upgrade step."""
 
 from __future__ import annotations
 
@@ -15,58 +15,67 @@ from dev.clients.kubectl import wait
 from dev.host import PROJECT, DevError
 from tests.compat import controller, monitor, surface
 from tests.compat.postgres import workspace
-from tests.compat.release import RELEASES, V0_3_SECOND, Checkout, Release
+from tests.compat.release import LATEST, Checkout
+from tests.compat.upgrade_steps import names_in_upgrade_steps, unannounced_removals
 
-RELEASED = {release: release.surface() for release in RELEASES}
-ENTRY_POINTS = {name: entry for release in RELEASES for name, entry in release.read("entry-points").items()}
-Observed = dict[Release, dict[str, set[str]]]
-each_release = pytest.mark.parametrize("release", RELEASES, ids=str)
+RELEASED = {kind: set(items) for kind, items in LATEST.read("surface").items()}
+ENTRY_POINTS = LATEST.read("entry-points")
+Observed = dict[str, set[str]]
 product = Checkout()
 
 
+def missing(kind: str, present: set[str], checkout: Checkout = product) -> list[str]:
+    """Return the released items that are gone without an upgrade step."""
+    assert RELEASED[kind]
+    return unannounced_removals(RELEASED[kind], present, announced_names(checkout))
+
+
+def announced_names(checkout: Checkout) -> set[str]:
+    return names_in_upgrade_steps((checkout.root / "CHANGELOG.md").read_text(), since=LATEST.name)
+
+
 @functools.cache
-def missing(kind: str, checkout: Checkout) -> list[str]:
-    released = {item for recorded in RELEASED.values() for item in recorded.get(kind, ())}
-    assert released
-    return sorted(released - surface.READERS[kind](checkout))
+def read(kind: str, checkout: Checkout) -> set[str]:
+    return surface.READERS[kind](checkout)
 
 
-def newly_required(release: Release, checkout: Checkout) -> list[str]:
+def newly_required(checkout: Checkout) -> list[str]:
     """Return the fields that an object of the release must have now. A new object may require its own fields."""
-    released_paths = {item.partition(": ")[0] for item in RELEASED[release]["crd_fields"]}
-    added = surface.crd_required_fields(checkout) - RELEASED[release]["crd_required_fields"]
+    released_paths = {item.partition(": ")[0] for item in RELEASED["crd_fields"]}
+    added = surface.crd_required_fields(checkout) - RELEASED["crd_required_fields"]
     return sorted(path for path in added if path.rpartition(".")[0] in released_paths)
 
 
-def incompatible_job_fields(release: Release, checkout: Checkout) -> list[str]:
+def incompatible_job_fields(checkout: Checkout) -> list[str]:
     """Return the new fields of released tasks and results that a Job with the released image cannot handle."""
-    released = RELEASED[release]["job_fields"]
+    released = RELEASED["job_fields"]
     added = set(surface.job_protocol(checkout)["mandatory"]) - released
     return sorted(path for path in added if path.rpartition(".")[0] in released)
 
 
 @pytest.mark.parametrize("kind", surface.READERS)
-def test_nothing_is_removed(kind: str) -> None:
-    assert missing(kind, product) == []
+def test_nothing_is_removed_without_an_upgrade_step(kind: str) -> None:
+    """Keep the name, or write it as code below `### Upgrade steps` in CHANGELOG.md."""
+    assert missing(kind, read(kind, product)) == []
 
 
-@each_release
-def test_no_field_is_newly_required(release: Release) -> None:
-    assert newly_required(release, product) == []
+def test_no_field_is_newly_required() -> None:
+    assert newly_required(product) == []
 
 
-@pytest.mark.parametrize("release", RELEASES[1:], ids=str)
-def test_new_job_fields_are_optional(release: Release) -> None:
+def test_new_job_fields_are_optional() -> None:
     """Give a new field of a task `metadata=LEFT_OUT`, and a new field of a result a default."""
-    assert incompatible_job_fields(release, product) == []
+    assert incompatible_job_fields(product) == []
 
 
 @pytest.mark.parametrize("engine", monitor.ENGINES)
 def test_monitor_still_serves(engine: str) -> None:
-    released = RELEASED[RELEASES[-1]][f"monitor_{engine}"]
-    assert released
     with workspace() as folder, monitor.running(product, engine, folder) as observe:
-        wait("the monitor", lambda: released <= observe(), timeout=60, show=lambda: f"missing: {released - observe()}")
+
+        def absent() -> list[str]:
+            return missing(f"monitor_{engine}", observe())
+
+        wait("the monitor", lambda: not absent(), timeout=60, show=lambda: f"missing: {absent()}")
 
 
 @pytest.mark.parametrize("name", ENTRY_POINTS)
@@ -74,23 +83,22 @@ def test_entry_point_starts_and_rejects_its_missing_configuration(name: str, tmp
     expected = ENTRY_POINTS[name]
     env = {"MATRIARCH_TERMINATION_LOG": str(tmp_path / "termination-log"), **expected.get("env", {})}
     result = product.run([*product.module(expected["module"]), *expected.get("arguments", ())], env)
+    if "No module named" in result.stderr and expected["module"] in announced_names(product):
+        return
     assert expected["output"] in result.stdout + result.stderr
     assert result.returncode == expected["exit_code"]
 
 
 @pytest.fixture(scope="module")
 def observed(tmp_path_factory: pytest.TempPathFactory) -> Observed:
-    """All that the running controller created and exported, until it matched the releases or time ran out."""
-    collected: Observed = {release: {} for release in RELEASES}
+    """All that the running controller created and exported, until it matched the release or time ran out."""
+    collected: Observed = {}
     with controller.running(product, tmp_path_factory.mktemp("controller")) as running:
 
         def complete() -> bool:
-            for release, found in running.observe().items():
-                for kind, items in found.items():
-                    collected[release].setdefault(kind, set()).update(items)
-            return all(
-                RELEASED[release][kind] <= collected[release][kind] for release in RELEASES for kind in controller.KINDS
-            )
+            for kind, items in running.observe().items():
+                collected.setdefault(kind, set()).update(items)
+            return not any(missing(kind, collected[kind]) for kind in controller.KINDS)
 
         with contextlib.suppress(DevError):  # the tests report what is missing
             wait("the controller", complete, timeout=180, poll=1)
@@ -99,16 +107,14 @@ def observed(tmp_path_factory: pytest.TempPathFactory) -> Observed:
 
 
 @pytest.mark.parametrize("kind", controller.KINDS)
-@each_release
-def test_controller_still_produces(kind: str, release: Release, observed: Observed) -> None:
-    assert sorted(RELEASED[release][kind] - observed[release][kind]) == []
+def test_controller_still_produces(kind: str, observed: Observed) -> None:
+    assert missing(kind, observed[kind]) == []
 
 
-@each_release
-def test_jobs_get_no_field_that_the_released_image_rejects(release: Release, observed: Observed) -> None:
+def test_jobs_get_no_field_that_the_released_image_rejects(observed: Observed) -> None:
     """A Job may run the image of the release, whose decoder refuses unknown fields. Omit a new one at its default."""
-    assert observed[release]["job_task_fields"]
-    assert sorted(observed[release]["job_task_fields"] - RELEASED[release]["job_task_fields"]) == []
+    assert observed["job_task_fields"]
+    assert sorted(observed["job_task_fields"] - RELEASED["job_task_fields"]) == []
 
 
 # The kind of item, the files to change, old and new text, and an item that the change removes.
@@ -149,6 +155,7 @@ def broken(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     for name in ("pyproject.toml", "docs/reference/openapi.json"):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(PROJECT / name, root / name)
+    (root / "CHANGELOG.md").write_text(f"## {LATEST}\n")
     for _, pattern, old, new, _ in BREAKING_CHANGES:
         for file in root.glob(pattern):
             if old in (text := file.read_text()):
@@ -158,11 +165,21 @@ def broken(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
 
 @pytest.mark.parametrize(("kind", "item"), [(kind, item) for kind, *_, item in BREAKING_CHANGES])
 def test_a_removal_is_detected(broken: Checkout, kind: str, item: str) -> None:
-    assert item in missing(kind, broken)
+    assert item in missing(kind, read(kind, broken), broken)
+
+
+def test_an_upgrade_step_permits_only_the_removal_that_it_names(broken: Checkout, tmp_path: Path) -> None:
+    step = "- `matriarch restore --drop-old` is gone. Run `matriarch undo` instead."
+    (tmp_path / "CHANGELOG.md").write_text(f"## 9.0.0 (unreleased)\n### Upgrade steps\n{step}\n## {LATEST}\n")
+    present = read("commands", broken)
+
+    permitted = set(missing("commands", present, broken)) - set(missing("commands", present, Checkout(tmp_path)))
+
+    assert permitted == {"matriarch restore --drop-old"}
 
 
 def test_a_new_job_field_that_is_always_sent_is_detected(broken: Checkout) -> None:
-    assert "JobSpec.migrate.other" in incompatible_job_fields(V0_3_SECOND, broken)
+    assert "JobSpec.migrate.other" in incompatible_job_fields(broken)
 
 
 def test_a_newly_required_field_is_detected(tmp_path: Path) -> None:
@@ -170,4 +187,4 @@ def test_a_newly_required_field_is_detected(tmp_path: Path) -> None:
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["required"].append("store")
     (tmp_path / "crds").mkdir()
     (tmp_path / "crds" / "backups.yaml").write_text(json.dumps(crd))
-    assert newly_required(V0_3_SECOND, Checkout(tmp_path)) == ["v1alpha1/Backup.spec.store"]
+    assert newly_required(Checkout(tmp_path)) == ["v1alpha1/Backup.spec.store"]

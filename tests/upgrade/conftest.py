@@ -1,4 +1,4 @@
-"""A Kubernetes cluster for each upgrade test, with the images of a release and of the present sources."""
+"""A Kubernetes cluster for the upgrade test, with the images of the latest release and of the present sources."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dev.clusters import cluster, install
 from dev.clusters.ownership import own_namespace
 from dev.containers import images
 from dev.host import PROJECT, DevError
-from tests.compat.release import RELEASES, Release
+from tests.compat.release import LATEST
 
 CLUSTER_NAME = os.environ.get("TEST_CLUSTER", "upgrade")
 ARTIFACTS = PROJECT / "build" / "upgrade"
@@ -42,15 +42,10 @@ class Version:
         )
 
 
-@pytest.fixture(params=RELEASES, ids=str)
-def release(request: pytest.FixtureRequest) -> Release:
-    return request.param
-
-
 @pytest.fixture
-def release_sources(release: Release, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def release_sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
     try:
-        return release.check_out(tmp_path_factory.mktemp("release"))
+        return LATEST.check_out(tmp_path_factory.mktemp("release"))
     except DevError as error:
         pytest.fail(str(error), pytrace=False)
 
@@ -80,7 +75,7 @@ def released(kube_cluster: cluster.KubeCluster, release_sources: Path) -> Versio
 
 
 @pytest.fixture
-def namespace(kube_cluster: cluster.KubeCluster, release: Release, request: pytest.FixtureRequest) -> Iterator[str]:
+def namespace(kube_cluster: cluster.KubeCluster, request: pytest.FixtureRequest) -> Iterator[str]:
     """A namespace for restricted Pods. After a failure its objects and logs are written below `ARTIFACTS`."""
     kubectl = Kubectl(kube_cluster.kubeconfig)
     failures = request.session.testsfailed
@@ -89,4 +84,4 @@ def namespace(kube_cluster: cluster.KubeCluster, release: Release, request: pyte
     )
     yield name
     if request.session.testsfailed > failures:
-        dump(kubectl, [name, install.NAMESPACE], ARTIFACTS / str(release))
+        dump(kubectl, [name, install.NAMESPACE], ARTIFACTS)

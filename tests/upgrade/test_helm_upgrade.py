@@ -1,4 +1,4 @@
-"""Upgrade a cluster of each release to the present sources with Helm, under write load.
+"""Upgrade a cluster of the latest release to the present sources with Helm, under write load.
 
 The upgrade has two steps. The operator comes first and must work with Pods and Jobs that still run the released
 PostgreSQL image. The PostgreSQL image follows in a rolling update.
@@ -18,42 +18,30 @@ from dev.clients.kubectl import Kubectl, Object, wait
 from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import install
 from dev.clusters.cluster import KubeCluster
-from tests.compat.release import V0_3_FIRST, V0_4, V0_5, V0_6, Release
 from tests.upgrade.application import Application
 from tests.upgrade.conftest import Version
 
 BUCKET = "upgrade"
 TIMEOUT = 300.0  # seconds for each step
-FIELDS_OF_0_5 = {
-    "failover": {"stallTimeout": "30s", "silenceTimeout": "5s"},
-    "pooler": {"instances": 1, "parameters": {"default_pool_size": 15}},
-}
-FIELDS_OF_0_6 = {
-    **FIELDS_OF_0_5,
-    "disruptionBudget": False,
-    "passwords": {"owner": {"secretKeyRef": {"name": "owner"}}},
-}
-FIELDS = {V0_5: FIELDS_OF_0_5, V0_6: FIELDS_OF_0_6}
+FAILOVER = {"stallTimeout": "30s", "silenceTimeout": "5s"}
 OWNER_PASSWORD = "throw-away"
 
 
 @pytest.mark.timeout(3000)  # includes building the images of both versions on a new machine
 def test_upgrade_under_write_load(
-    kube_cluster: KubeCluster, namespace: str, release: Release, released: Version, present: Version, tmp_path: Path
+    kube_cluster: KubeCluster, namespace: str, released: Version, present: Version, tmp_path: Path
 ) -> None:
     assert released.postgres_image != present.postgres_image, "the sources equal the release: nothing to upgrade"
     released.install()
-    cluster = create_cluster(kube_cluster, namespace, FIELDS.get(release, {}))
-    # 0.3.0-first has no DatabaseRole, Database or Migration.
-    application = None if release == V0_3_FIRST else Application.install(cluster)
+    cluster = create_cluster(kube_cluster, namespace)
+    application = Application.install(cluster)
 
     with Load(cluster.database(), tmp_path / "load.log", interval=0.05) as load:
         load.flowing(more=50)
         back_up(cluster, "released")
         load.flowing(more=50)
         recovery_target, rows_at_target = mark_recovery_target(load)
-        if release in (V0_5, V0_6):
-            wait_for_recovery_window(cluster, recovery_target, recovery_target)
+        wait_for_recovery_window(cluster, recovery_target, recovery_target)
 
         started = time.monotonic_ns()
         present.install(postgres_image=released.postgres_image)
@@ -63,13 +51,8 @@ def test_upgrade_under_write_load(
         restore(cluster, "by-old-image", recovery_target, rows_at_target, released.postgres_image)
         cluster.wait_ready(timeout=TIMEOUT)
         wait_for_image(cluster.kubectl, namespace, released.postgres_image)
-        if application:
-            application.check_unchanged()
-            application.deploy_backfill("on_old_image")
-        if release == V0_4:
-            # Released agents do not know this setting, and run beside new ones during the rolling update.
-            cluster.patch({"failover": {"silenceTimeout": "5s"}})
-            assert cluster.wait_ready(timeout=TIMEOUT)["spec"]["failover"]["silenceTimeout"] == "5s"
+        application.check_unchanged()
+        application.deploy_backfill("on_old_image")
         load.flowing(more=50)
 
         present.install()
@@ -91,20 +74,17 @@ def test_upgrade_under_write_load(
         assert load.figures(started).lost == (), "acknowledged writes were lost"
 
     cluster.wait_ready(timeout=TIMEOUT)
-    if application:
-        application.check_unchanged()
-        application.deploy_backfill("on_new_image")
-        application.check_drift_is_corrected()
-        application.rotate_password()
-    if release in (V0_5, V0_6):
-        assert cluster.status()["effective"]["failover"] == FIELDS_OF_0_5["failover"]
-        wait_for_recovery_window(cluster, recovery_target, failed_over_at)
-    if release == V0_6:
-        assert cluster.credentials()["password"] == OWNER_PASSWORD
+    application.check_unchanged()
+    application.deploy_backfill("on_new_image")
+    application.check_drift_is_corrected()
+    application.rotate_password()
+    assert cluster.status()["effective"]["failover"] == FAILOVER
+    wait_for_recovery_window(cluster, recovery_target, failed_over_at)
+    assert cluster.credentials()["password"] == OWNER_PASSWORD
     restore(cluster, "by-new-image", recovery_target, rows_at_target, present.postgres_image)
 
 
-def create_cluster(kube_cluster: KubeCluster, namespace: str, overrides: Object) -> Cluster:
+def create_cluster(kube_cluster: KubeCluster, namespace: str) -> Cluster:
     """Create three instances with a pooler, an S3 store and WAL archiving."""
     kubectl = Kubectl(kube_cluster.kubeconfig)
     server = kube_cluster.s3()
@@ -115,8 +95,13 @@ def create_cluster(kube_cluster: KubeCluster, namespace: str, overrides: Object)
         kubectl.apply(secret, namespace=namespace)
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
     cluster = Cluster(kubectl, namespace, "orders")
-    spec = {"backup": {"stores": [store], "walArchive": {"store": "offsite"}}, "pooler": {"instances": 1}}
-    cluster.apply(**spec | overrides)
+    cluster.apply(
+        backup={"stores": [store], "walArchive": {"store": "offsite"}},
+        pooler={"instances": 1, "parameters": {"default_pool_size": 15}},
+        failover=FAILOVER,
+        disruptionBudget=False,
+        passwords={"owner": {"secretKeyRef": {"name": "owner"}}},
+    )
     cluster.wait_ready(timeout=TIMEOUT)
     return cluster
 

@@ -1,4 +1,4 @@
-# What the controller is given in addition to 0.3.0-first's resources, in a namespace of its own.
+# Each kind of cluster, and the resources that work inside a database.
 # The clusters `fresh-*` are new. `serving` has a pending Migration, and `idle` has requested maintenance.
 apiVersion: v1
 kind: ServiceAccount

@@ -1,4 +1,4 @@
-# What the controller is given in tests/compat/controller.py. No Pod runs there, so statuses are written here.
+# Clusters with backups, a schedule and a Restore.
 # `fresh` is a new cluster. `serving` has a primary, backups and a drill. `idle` is due for repository maintenance.
 apiVersion: v1
 kind: Secret
@@ -80,7 +80,7 @@ status:
   backup:
     stores:
       - name: s3
-        place: s3://backups/compat/idle-7412345678901234568 at https://127.0.0.1:9
+        place: s3://backups/backups/idle-7412345678901234568 at https://127.0.0.1:9
         run: 1
         wal: {gaps: []}
 ---
@@ -100,7 +100,7 @@ status:
   manifestSha256: abababababababababababababababababababababababababababababababab
   postgresVersion: "17.11"
   systemIdentifier: "7412345678901234567"
-  folder: compat/serving-7412345678901234567
+  folder: backups/serving-7412345678901234567
   keySecret: {name: serving-backup-key}
   store:
     name: s3
@@ -110,7 +110,7 @@ apiVersion: matriarch.dev/v1alpha1
 kind: Backup
 metadata: {name: failed}
 spec: {cluster: serving}
-status: {phase: Failed, finishedAt: "2026-03-01T01:00:00Z", folder: compat/serving-7412345678901234567}
+status: {phase: Failed, finishedAt: "2026-03-01T01:00:00Z", folder: backups/serving-7412345678901234567}
 ---
 apiVersion: matriarch.dev/v1alpha1
 kind: Backup

@@ -1,4 +1,4 @@
-# What the controller is given in addition to the earlier releases' resources: the fields that 0.6.0 introduced.
+# The user's own passwords, metadata, and Citus.
 # The clusters `fresh-*` are new. `serving` has a Migration with a physical backup, and `idle` has an Import.
 apiVersion: v1
 kind: Secret

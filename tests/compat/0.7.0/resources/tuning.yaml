@@ -1,4 +1,4 @@
-# What the controller is given in addition to the earlier releases' resources: the fields that 0.5.0 introduced.
+# Timeouts, parameters and scheduling.
 # `fresh-tuned` is a new cluster. `serving` has an undo of a span, and `idle` has an Import with exclusions.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
@@ -60,7 +60,7 @@ status:
     since: "2026-03-01T02:10:00Z"
     until: "2026-03-01T15:00:00Z"
     store: s3
-    place: s3://backups/compat-4/serving-7412345678901234572 at https://s3.invalid
+    place: s3://backups/tuning/serving-7412345678901234572 at https://s3.invalid
 ---
 apiVersion: matriarch.dev/v1alpha1
 kind: Backup
@@ -76,7 +76,7 @@ status:
   manifestSha256: abababababababababababababababababababababababababababababababab
   postgresVersion: "17.11"
   systemIdentifier: "7412345678901234572"
-  folder: compat-4/serving-7412345678901234572
+  folder: tuning/serving-7412345678901234572
   keySecret: {name: serving-backup-key}
   store:
     name: s3

@@ -1,4 +1,4 @@
-# What the controller is given in addition to the earlier releases' resources: an Import into `serving`.
+# An Import into `serving`.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata: {name: serving}
