@@ -225,13 +225,13 @@ def test_added_store_does_not_hide_earlier_mistakes(new_server, new_project, com
 def test_directory_is_recovered_without_the_compiled_client(new_server, new_project):
     server = new_server(15)
     project = new_project(server)
-    serve = project.serve()
+    serve = project.serve(is_fast=False)
     serve.await_event("BaseBackupComplete")
-    serve.stop()
-    earlier = server.add_note(1)  # The command archives this itself.
+    earlier = server.add_note(1)  # The command archives this before `serve` does.
     server.sql("DROP DATABASE shop", database="postgres")
 
     project.run("restore", "--to-directory", server.data.with_name("new"), "--target-time", earlier)
+    serve.stop()
     server.stop()
     shutil.rmtree(server.data)
     project.run("restore", "--to-directory", server.data, "--target-time", earlier)
