@@ -19,6 +19,7 @@ import apsw
 from matriarch import __version__
 from matriarch.backup.sqlite import identity
 from matriarch.backup.sqlite.live_copy import copy_database
+from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.backup.sqlite.scratch import Scratch, scratch_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -72,7 +73,7 @@ def backup(request: BackupRequest) -> OpenedManifest:
     started = names.timestamp(datetime.now(UTC))
     with scratch_database(request.scratch) as copy:
         request.tracker.step("Copying")
-        with database.translate_errors(request.path):
+        with _before_any_restore(request), database.translate_errors(request.path):
             tables = copy_database(request.path, copy, request.stop).tables
         request.stop.check()
         ownership.claim(store, request.cluster, ownership.sqlite_identifier(request.cluster), started, sqlite=True)
@@ -80,6 +81,13 @@ def backup(request: BackupRequest) -> OpenedManifest:
             warnings += _require_same_database(request, tables)
         with Marker(store, name.id) as marker:
             return _store_copy(request, name, copy, marker, started, warnings)
+
+
+def _before_any_restore(request: BackupRequest) -> contextlib.AbstractContextManager[None]:
+    """Make a restore wait for the copy, instead of finding the file open. The operator keeps a cluster's Jobs apart."""
+    if request.cluster is not None:
+        return contextlib.nullcontext()
+    return undisturbed(request.path, request.stop, shared=True)
 
 
 def check_preconditions(request: BackupRequest) -> None:

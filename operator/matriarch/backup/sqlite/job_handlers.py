@@ -33,8 +33,6 @@ from matriarch.repository import catalog
 from matriarch.sql.sqlite.check_request import request_check
 from matriarch.sql.sqlite.database import translate_errors
 
-LOCK_TIMEOUT = 600.0  # seconds that a restore waits for the Pod's integrity check to end
-
 
 async def run_backup(job: Job, task: BackupTask) -> Result:
     """Back up the file, then remove what interrupted backups left in the store."""
@@ -98,11 +96,18 @@ def _restore(job: Job, task: RestoreTask) -> Result:
     if task.shipped is not None and task.shipped.method == "pages":
         task, state = pages_jobs.verified_state(job.store, task)
     request = RestoreRequest(
-        store=job.store, path=path, keys=job.keys, task=task, state=state, tracker=job.tracker, stop=job.stop
+        store=job.store,
+        path=path,
+        keys=job.keys,
+        task=task,
+        state=state,
+        is_locked=True,
+        tracker=job.tracker,
+        stop=job.stop,
     )
     with translate_errors(path):
         path.parent.mkdir(exist_ok=True)
-    with pod_volume.maintenance_lock(path, job.stop, LOCK_TIMEOUT), shipping_paused(path):
+    with pod_volume.maintenance_lock(path, job.stop, pod_volume.LOCK_TIMEOUT), shipping_paused(path):
         if task.shipped is None:
             outcome = restore(request)
             contents = f"{outcome.tables} tables with {outcome.rows} rows"

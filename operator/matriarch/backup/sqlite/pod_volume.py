@@ -19,6 +19,9 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.sql.sqlite.database import open_for_writing, translate_errors
 
+LOCK_TIMEOUT = 600.0  # seconds to wait for a restore, a scan or an integrity check
+_POLL_SECONDS = 0.05
+
 
 def create_database(path: Path) -> None:
     """Create an empty database and its directory in one step. An existing directory is left alone, even if empty."""
@@ -46,31 +49,31 @@ def share(path: Path) -> None:
 
 
 @contextlib.contextmanager
-def maintenance_lock(path: Path, stop: StopFlag, timeout: float) -> Iterator[None]:
-    """Keep a restore apart from integrity checks and scans for changes, because it refuses a file that is open.
+def maintenance_lock(path: Path, stop: StopFlag, timeout: float, *, shared: bool = False) -> Iterator[None]:
+    """Keep a restore apart from Matriarch's own readers, because it refuses a file that is open.
 
-    Raises Unavailable if the lock is not free within `timeout` seconds.
+    Readers may hold the lock `shared`. Raises Unavailable if it is not free within `timeout` seconds.
     """
     deadline = time.monotonic() + timeout
     with _opened(path.parent) as directory:
         while True:
             try:
-                fcntl.flock(directory, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(directory, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
                 break
             except BlockingIOError:
                 if time.monotonic() >= deadline:
                     message = f"{path} is still being checked or restored after {timeout:g} s."
                     raise Unavailable(message, reason=Reason.DATABASE_IN_USE) from None
-                stop.sleep(0.2)
+                stop.sleep(_POLL_SECONDS)
         yield
 
 
 @contextlib.contextmanager
-def undisturbed(path: Path, stop: StopFlag, timeout: float) -> Iterator[None]:
+def undisturbed(path: Path, stop: StopFlag, timeout: float = LOCK_TIMEOUT, *, shared: bool = False) -> Iterator[None]:
     """Hold the maintenance lock where that is possible: the directory may be missing, unreadable or on NFS."""
     with contextlib.ExitStack() as lock:
         with contextlib.suppress(OSError):
-            lock.enter_context(maintenance_lock(path.resolve(), stop, timeout))
+            lock.enter_context(maintenance_lock(path.resolve(), stop, timeout, shared=shared))
         yield
 
 

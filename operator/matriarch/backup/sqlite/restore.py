@@ -16,6 +16,7 @@ import apsw
 from matriarch.backup.sqlite import in_use
 from matriarch.backup.sqlite.pages.recovery import apply_changes, count_restored
 from matriarch.backup.sqlite.pages.states import StoredState
+from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.backup.sqlite.replace import replace_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
@@ -47,6 +48,7 @@ class RestoreRequest:
     keys: tuple[Kek, ...]
     task: RestoreTask
     state: StoredState | None = None  # a later state than that of `task.backup`, which is its base
+    is_locked: bool = False  # the caller holds the maintenance lock
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
 
@@ -58,7 +60,8 @@ def restore(request: RestoreRequest) -> RestoreResult:
     request.tracker.step("Checking")
     opened = find_backup(request.store, task.backup, request.keys, task.allow_unencrypted, task.manifest_sha256)
     check_before_restore(request.store, opened.manifest, is_latest=task.backup == "latest")
-    check_target(path, task)
+    with _without_readers(request):
+        check_target(path, task)
     with staging_file(path) as (staged, file):
         # The application's own database may use the reserve: it is stopped, and needs its data first.
         is_copy = task.mode == "new" and opened.body.sqlite is not None and opened.body.sqlite.path != str(path)
@@ -66,8 +69,9 @@ def restore(request: RestoreRequest) -> RestoreResult:
         tables, rows = _fill(request.store, opened, request.state, staged, output, request.tracker, request.stop)
         request.stop.check()
         request.tracker.step("Switching")
-        check_target(path, task)
-        kept_path = replace_database(path, staged, keep_old=task.keep_old)
+        with _without_readers(request):
+            check_target(path, task)
+            kept_path = replace_database(path, staged, keep_old=task.keep_old)
     return RestoreResult(
         backup_id=opened.body.id,
         backup_name=opened.body.file,
@@ -79,6 +83,14 @@ def restore(request: RestoreRequest) -> RestoreResult:
         kept=() if kept_path is None else (str(kept_path),),
         state_time=format_time(request.state.time) if request.state else None,
     )
+
+
+def _without_readers(request: RestoreRequest) -> contextlib.AbstractContextManager[None]:
+    """Wait until `serve` has closed the file, and keep it from opening it again."""
+    # A restore to a new file must not wait for the scans of a database in the same directory.
+    if request.is_locked or not os.path.lexists(request.path):
+        return contextlib.nullcontext()
+    return undisturbed(request.path, request.stop)
 
 
 def find_backup(

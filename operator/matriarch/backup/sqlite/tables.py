@@ -17,7 +17,7 @@ from pathlib import Path
 import apsw
 
 from matriarch.backup.sqlite.pages.states import StoredState
-from matriarch.backup.sqlite.pod_volume import maintenance_lock
+from matriarch.backup.sqlite.pod_volume import LOCK_TIMEOUT, maintenance_lock
 from matriarch.backup.sqlite.restore import find_backup, unpack_checked
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
@@ -39,7 +39,6 @@ from matriarch.sql.sqlite.rows import RowSum, exact_values
 STAGING = "_matriarch_restoring_"
 BATCH_BYTES = 1 << 20
 RESERVE_BYTES = 32 << 20  # of free space, left for the application's writes
-_LOCK_TIMEOUT = 600.0  # seconds to wait for another restore, or for the Pod's integrity check
 _MAX_ROWID = (1 << 63) - 1
 _CONTENTLESS_OPTION = re.compile(r"""\bcontent\s*=\s*(''|""|[,)])""", re.IGNORECASE)
 _PLAIN_TYPE = re.compile(r"\w*(\(\d+(, ?\d+)?\))?")  # such as TEXT or DECIMAL(10, 2)
@@ -91,7 +90,7 @@ def copy_tables(
     """Copy the task's tables from the private file `restored`."""
     if not task.into_schema or prefixed_name(task.into_schema, "").lower().startswith(("sqlite_", "_matriarch_")):
         raise Refused("The prefix cannot be empty, sqlite or _matriarch.", reason=Reason.BAD_SPEC)
-    with open_for_writing(path) as connection, maintenance_lock(path.resolve(), stop, _LOCK_TIMEOUT):
+    with open_for_writing(path) as connection, maintenance_lock(path.resolve(), stop, LOCK_TIMEOUT):
         # Otherwise a rename checks all views, and fails on one whose table was dropped.
         connection.execute("PRAGMA legacy_alter_table = ON")
         connection.execute("ATTACH ? AS backup", (str(restored),))

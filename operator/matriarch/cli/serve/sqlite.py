@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import shutil
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
 import apsw
 
 from matriarch.backup.sqlite.pages.states import StoredState
+from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.cli.serve.database import DataCheck, Probe, node, refuse_options
 from matriarch.cli.standalone.transfer import Transfer
-from matriarch.common.cancellation import in_thread
-from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.insights.sqlite.reader import Reader
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
@@ -30,7 +30,7 @@ from matriarch.web import models
 BUSY_TIMEOUT = 3.0  # seconds
 CHECK_TIMEOUT = 10.0  # seconds
 MAX_CHECKED_BYTES = 256 << 20  # A larger file is checked by its backups and by `maintain`.
-READERS_TIMEOUT = 30.0  # seconds; longer than any request
+RESTORE_TIMEOUT = 5.0  # seconds that a read waits while a restore switches the files
 _SIZE = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
 
 
@@ -41,21 +41,20 @@ class SqliteDatabase:
         self.name = path.stem
         self.address = str(path)
         self._path = path
-        self._readers = 0
-        self._replacing = False
         self._checked_version: object = None
         self._damage: Corrupt | None = None
 
     @asynccontextmanager
     async def reading(self) -> AsyncIterator[None]:
-        """A restore refuses to replace a file that is open, even in this process."""
-        if self._replacing:
-            raise Refused(f"{self._path.name} is being restored: retry when that is done.", reason="OperationRunning")
-        self._readers += 1
-        try:
+        """A restore refuses to replace a file that is open, so it waits for this lock, in whichever process it runs."""
+        with ExitStack() as lock:
+            reader = undisturbed(self._path, StopFlag(), RESTORE_TIMEOUT, shared=True)
+            try:
+                await in_thread(lambda: lock.enter_context(reader))
+            except Unavailable:
+                message = f"{self._path.name} is being restored: retry when that is done."
+                raise Refused(message, reason="OperationRunning") from None
             yield
-        finally:
-            self._readers -= 1
 
     async def probe(self) -> Probe:
         return await in_thread(self._probe)
@@ -70,10 +69,7 @@ class SqliteDatabase:
     async def check_data(self) -> DataCheck:
         """Check the pages if the file has changed. This blocks no writer."""
         reader = Reader(self._path, CHECK_TIMEOUT)
-        try:
-            return await asyncio.to_thread(self._check_data, reader)
-        finally:
-            reader.stop.set()
+        return await reader.in_thread(self._check_data)
 
     def _check_data(self, reader: Reader) -> DataCheck:
         try:
@@ -120,12 +116,4 @@ class SqliteDatabase:
         self, task: RestoreTask, target: str | None, transfer: Transfer, state: StoredState | None
     ) -> RestoreResult:
         path = self._path if target is None else self._copy_path(target)
-        self._replacing = target is None
-        try:
-            for _ in range(int(READERS_TIMEOUT * 10)):  # after that, the restore reports the file as open
-                if not (self._replacing and self._readers):
-                    break
-                await asyncio.sleep(0.1)
-            return await transfer.restore_file(path, task, state)
-        finally:
-            self._replacing = False
+        return await transfer.restore_file(path, task, state)

@@ -5,8 +5,6 @@ Each engine is imported on first use, so that a SQLite command does not load Pos
 
 from __future__ import annotations
 
-import contextlib
-import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal
@@ -24,8 +22,6 @@ if TYPE_CHECKING:
     from matriarch.backup.sqlite.pages.states import StoredState
     from matriarch.jobs.result import RestoreResult
     from matriarch.sql.server import Server
-
-SCAN_TIMEOUT = 600.0  # seconds that a SQLite restore waits for a continuous backup to close the file
 
 
 def selected_databases(server: Server) -> tuple[str, ...]:
@@ -92,19 +88,12 @@ class Transfer:
         return await backup(request)
 
     async def restore_file(self, path: Path, task: RestoreTask, state: StoredState | None = None) -> RestoreResult:
-        from matriarch.backup.sqlite.pod_volume import undisturbed
         from matriarch.backup.sqlite.restore import RestoreRequest, restore
 
         request = RestoreRequest(
             store=self.store, path=path, keys=self.keys, task=task, state=state, tracker=self.tracker, stop=self.stop
         )
-
-        def work() -> RestoreResult:
-            # A restore to a new file must not pause the continuous backup of a database in the same directory.
-            with undisturbed(path, self.stop, SCAN_TIMEOUT) if os.path.lexists(path) else contextlib.nullcontext():
-                return restore(request)
-
-        return await in_thread(work)
+        return await in_thread(lambda: restore(request))
 
     async def restore_server(self, server: Server, task: RestoreTask, *, into_postgres: bool = False) -> RestoreResult:
         """Restore a logical backup. Warnings go to the tracker."""

@@ -132,7 +132,7 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "HostedDatabase": "Remove --continuous and BACKUP_CONTINUOUS.",
     "ArchivedElsewhere": "Run only one `matriarch serve --continuous` for this server and store.",
     "AlreadyRunning": "Run only one `matriarch serve --continuous` for this file.",
-    "WalModeRequired": "Switch the database to WAL mode, or turn continuous backups off.",
+    "WalModeRequired": "Switch the database to WAL mode with `PRAGMA journal_mode = WAL`.",
     "WalGap": "Wait for the base backup that `serve` takes.",
     "StoreInaccessible": "Correct the store's settings or its Secret. It is then checked again.",
     "StaleDatabase": "Let Matriarch and the application use the same database, then run `matriarch backup`.",

@@ -6,6 +6,7 @@ therefore counts only if the file did not change during the read.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -31,6 +32,15 @@ class Reader:
     path: Path
     time_limit: float  # seconds for one `read`
     stop: StopFlag = field(default_factory=StopFlag)
+
+    async def in_thread(self, work: Callable[[Reader], T]) -> T:
+        """Run `work` with this reader. After a cancellation, too, the file is closed when this returns."""
+        task = asyncio.ensure_future(asyncio.to_thread(work, self))
+        try:
+            return await asyncio.shield(task)
+        finally:
+            self.stop.set()
+            await asyncio.gather(task, return_exceptions=True)
 
     def read(self, work: Callable[[apsw.Connection], T], *, is_bad: Callable[[T], bool] = lambda _: False) -> T:
         """Return the result of `work`, which may run several times. Raises MatriarchError."""

@@ -108,13 +108,10 @@ class SqliteSource:
         )
 
     async def _in_thread(self, work: Callable[[Reader], T]) -> T:
-        reader = Reader(self._path, self._time_limit)
         try:
-            return await asyncio.to_thread(work, reader)
+            return await Reader(self._path, self._time_limit).in_thread(work)
         except Corrupt:
             self._report_damage()
             raise
         except OSError as error:
             raise Unavailable(f"Cannot read {self._path}: {error}.", reason=Reason.SOURCE_UNAVAILABLE) from error
-        finally:
-            reader.stop.set()  # This ends the thread's work after a cancellation.

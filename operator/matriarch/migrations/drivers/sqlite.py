@@ -45,7 +45,7 @@ from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.statements import Statement
 from matriarch.migrations.steps import StatementGroup
 from matriarch.postgres.sql import quote
-from matriarch.sql.sqlite.database import access_advice, require_writable
+from matriarch.sql.sqlite.database import access_advice, prepare_to_write
 from matriarch.sql.sqlite.reading import read_snapshot
 
 T = TypeVar("T")
@@ -148,7 +148,7 @@ class SqliteDatabase:
         with self._translate_errors():
             self._connection.close()
             create_if_missing(self._path)
-            require_writable(self._path)
+            prepare_to_write(self._path)
             self._connection = self._tracker.connection = self._connect(str(self._path))
         self._has_settings = False
         self._only_reads = False

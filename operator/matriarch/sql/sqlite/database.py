@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import pwd
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.postgres.sql import quote
+from matriarch.sql.sqlite.live_file import read_version, sidecar_path
 
 BUSY_TIMEOUT = 30.0  # seconds to wait for another connection's lock
 _STEPS_BETWEEN_POLLS = 100_000  # virtual machine instructions between two polls of the stop flag
@@ -70,10 +72,21 @@ def access_advice(what: Path | str) -> str:
     return f"Run this as user {user}, who owns {visible}."
 
 
-def require_writable(path: Path) -> None:
-    """Raise PermissionError. SQLite would open the file read-only, and leave -wal and -shm files of this user."""
+def prepare_to_write(path: Path) -> None:
+    """Keep a connection of another user than the owner from creating files that the application cannot write.
+
+    Raises PermissionError for a write-protected file, which SQLite would open read-only and leave such files beside.
+    """
     if not os.access(path, os.W_OK):
         raise PermissionError("it is write-protected")
+    status = path.stat()
+    if os.geteuid() in (0, status.st_uid) or not read_version(path).uses_wal:
+        return
+    # The users share the database through its group. SQLite would give these files this user's primary group.
+    for suffix in ("-wal", "-shm"):
+        with contextlib.suppress(FileExistsError, PermissionError), sidecar_path(path, suffix).open("xb") as file:
+            os.fchmod(file.fileno(), stat.S_IMODE(status.st_mode))
+            os.fchown(file.fileno(), -1, status.st_gid)
 
 
 @contextlib.contextmanager
@@ -84,7 +97,7 @@ def open_for_writing(path: Path, *, busy_timeout: float = BUSY_TIMEOUT) -> Itera
     """
     with translate_errors(path):
         require_file(path)
-        require_writable(path)
+        prepare_to_write(path)
         with contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as connection:
             connection.set_busy_timeout(round(busy_timeout * 1000))
             yield connection

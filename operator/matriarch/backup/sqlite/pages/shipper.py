@@ -39,7 +39,6 @@ BASE_POLL_SECONDS = 1.0
 IDLE_RECORD_SECONDS = 60.0
 REVIEW_SECONDS = 300.0  # between two checks that the base and the chain are still in the store
 FINAL_ROUND_SECONDS = 10.0
-LOCK_TIMEOUT = 600.0  # seconds to wait for a restore or an integrity check
 LONG_CHAIN = 25_000  # change sets: over a week at the default interval
 _IN_MEMORY_BYTES = 4 << 20  # More changed pages wait in a temporary file that has no name.
 
@@ -199,7 +198,7 @@ class Shipper:
         with contextlib.ExitStack() as cleanup:
             spool = cleanup.enter_context(tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES))
             pages = keeping_reserve(spool, Path(tempfile.gettempdir()))
-            with undisturbed(self._path, self._stop, LOCK_TIMEOUT):
+            with undisturbed(self._path, self._stop, shared=True):
                 stamp = FileStamp.read(self._path)
                 is_settled = stamp is not None and stamp.is_settled
                 start = time.monotonic()

@@ -17,7 +17,6 @@ from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.own_backups import check_other_file
 from matriarch.cli.standalone.backups.own_folder import check_latest
 from matriarch.cli.standalone.context import StoreAccess, describe
-from matriarch.cli.standalone.transfer import SCAN_TIMEOUT
 from matriarch.cli.terminal import note, printable, show, show_json, warn
 from matriarch.common.database_url import require_file, sqlite_path
 from matriarch.common.errors import Corrupt, Refused
@@ -72,7 +71,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
 
     def prepare() -> tuple[Store, OpenedManifest, StoredState | None, bool]:
         opened, state = _choose(access, target, allow_unencrypted=options.allow_unencrypted)
-        with undisturbed(path, access.stop, SCAN_TIMEOUT):
+        with undisturbed(path, access.stop):
             replaces = _replaces_data(opened, path, options)
         return state.store if state else access.open_cluster(), opened, state, replaces
 
@@ -162,8 +161,9 @@ def _replaces_data(opened: OpenedManifest, path: Path, options: RestoreOptions) 
 def _check_unused(path: Path, *, is_preview: bool) -> None:
     """A preview only warns, because it helps to choose a time before the application is stopped."""
     try:
-        in_use.require_unused(path.resolve())
+        with database.translate_errors(path):
+            in_use.require_unused(path.resolve())
     except Refused as error:
-        if not is_preview or error.reason != Reason.DATABASE_IN_USE:
+        if not is_preview or error.reason not in (Reason.DATABASE_IN_USE, Reason.PERMISSION_DENIED):
             raise
         warn(f"The restore itself would be refused now. {error}")
