@@ -86,9 +86,8 @@ class Roles:
             await session.close()
 
 
-@pytest.fixture
-async def roles(world, box, monkeypatch):
-    server = await box.primary()
+def connect_to(server):
+    """Return a replacement for `sql.connect`, which needs a Service."""
 
     @contextlib.asynccontextmanager
     async def connect(_env, _cluster, database):
@@ -101,7 +100,13 @@ async def roles(world, box, monkeypatch):
         finally:
             await connection.close()
 
-    monkeypatch.setattr(sql, "connect", connect)
+    return connect
+
+
+@pytest.fixture
+async def roles(world, box, monkeypatch):
+    server = await box.primary()
+    monkeypatch.setattr(sql, "connect", connect_to(server))
     await world.create_cluster(stores=[])
     data = secrets.credential_data("orders", world.namespace, secrets.Login("app", "secret", "app"), "CA", ["rw"])
     await world.create("Secret", "orders-app", data=data, metadata={"labels": {"matriarch.dev/cluster": "orders"}})

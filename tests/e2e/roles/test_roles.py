@@ -119,6 +119,11 @@ def test_roles_and_passwords_survive_a_restore_of_older_data(kube_cluster, kubec
     cluster.wait_ready()
     original = cluster.database()
     original.execute("CREATE TABLE visits AS SELECT 1 AS id")
+    former_spec = {"cluster": "shop", "name": "former", "deletionPolicy": "Delete"}
+    kubectl.apply(resource("DatabaseRole", "former", former_spec), namespace=namespace)
+    wait("the role's Secret", lambda: kubectl.get("secret", "former-credentials", namespace), timeout=60)
+    former = client(cluster, "former-credentials")
+    assert can_query(former)
     methods = ("logical", "physical")
     for method in methods:
         one_shot(kubectl, resource("Backup", method, {"cluster": "shop", "method": method}), namespace, timeout=120)
@@ -128,6 +133,7 @@ def test_roles_and_passwords_survive_a_restore_of_older_data(kube_cluster, kubec
         namespace=namespace,
     )
     rotate_password(cluster, "owner", "shop-app", "1")
+    kubectl.delete("databaserole", "former", namespace)
 
     in_place = {"target": {"cluster": "shop"}, "inPlace": {"confirm": "shop"}}
     for method in methods:
@@ -135,6 +141,9 @@ def test_roles_and_passwords_survive_a_restore_of_older_data(kube_cluster, kubec
         cluster.database().execute("DROP TABLE visits")
         restore = resource("Restore", method, {"source": {"backup": {"name": method}}, **in_place})
         one_shot(kubectl, restore, namespace, timeout=180)
+        with pytest.raises(asyncpg.InvalidAuthorizationSpecificationError, match="not permitted to log in"):
+            former.value("SELECT 1")
+        assert "former" in str(kubectl.get("restore", method, namespace)["status"]["conditions"])
         wait("the reader", lambda: can_query(client(cluster, "analytics-credentials"), "TABLE visits"), timeout=60)
         assert cluster.database().value("SELECT current_user FROM visits") == "app"
         with pytest.raises(asyncpg.InvalidPasswordError):

@@ -5,6 +5,7 @@ allowed again as soon as a Restore fails or is deleted. This runs first in the c
 problem with the cluster can keep clients locked out.
 
 A new cluster that loads a logical backup for `bootstrap.fromStore` stays closed even if its Restore fails: it is empty.
+Any other new cluster is closed only if a DatabaseRole is deleted during its Restore; see `deleted_roles.py`.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import json
 import logging
 
+from matriarch.api.restore import Restore
 from matriarch.common.errors import MatriarchError
 from matriarch.controller.backup.context import is_finished
 from matriarch.controller.bootstrap.state import initial_load
@@ -19,6 +21,8 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import delete_stuck_pods
 from matriarch.controller.jobs.status import is_stuck
 from matriarch.controller.restore import application
+from matriarch.controller.restore.deleted_roles import late_deletions
+from matriarch.controller.restore.source import source_of
 from matriarch.decide.cluster import hibernation
 from matriarch.decide.objects import annotations_of, has_ended, status_of
 from matriarch.decide.restore.application import refuses_clients
@@ -80,12 +84,21 @@ async def _desired_access(namespace: str, cluster: str, env: Env) -> tuple[str, 
     for restore in await env.kube.list("Restore", namespace):
         spec = restore.get("spec") or {}
         metadata = restore["metadata"]
-        replaces_data = (spec.get("target") or {}).get("cluster") == cluster and spec.get("inPlace")
-        if not replaces_data or is_finished(restore) or metadata.get("deletionTimestamp"):
+        is_target = (spec.get("target") or {}).get("cluster") == cluster
+        if not is_target or is_finished(restore) or metadata.get("deletionTimestamp"):
             continue
-        if refuses_clients(_step_states(restore)):
+        steps = _step_states(restore)
+        if refuses_clients(steps) if spec.get("inPlace") else await _may_revive_roles(restore, steps, env):
             return str(metadata["uid"]), f"Restore {metadata['name']}"
     return "", ""
+
+
+async def _may_revive_roles(resource: Object, steps: dict[RestoreStep, StepState], env: Env) -> bool:
+    """Return whether a Restore into a new cluster has yet to disable roles that were deleted while it ran."""
+    if steps.get(RestoreStep.RESTORE) not in (StepState.RUNNING, StepState.DONE):
+        return False
+    restore = Restore.model_validate(resource)
+    return bool(await late_deletions(env, restore, await source_of(restore, env)))
 
 
 def _step_states(restore: Object) -> dict[RestoreStep, StepState]:

@@ -9,6 +9,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent, create_job
 from matriarch.controller.restore import application, credentials, live_jobs, physical
 from matriarch.controller.restore.cache import empty_cache
+from matriarch.controller.restore.deleted_roles import with_deleted_roles
 from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.new_cluster import new_cluster_manifest
 from matriarch.controller.restore.view import RestoreView
@@ -77,12 +78,12 @@ async def load_backup(env: Env, view: RestoreView, plan: RestorePlan) -> None:
         return
     if not view.context.is_sqlite:
         await credentials.grant(env, view.resource, view.context.name, view.context.now)
-    await create_job(env, _jobs(env, view).load())
+    await create_job(env, await with_deleted_roles(env, view, _jobs(env, view).load()))
 
 
 async def fill_volume(env: Env, view: RestoreView, plan: RestorePlan) -> None:
     if plan.make_job:
-        await create_job(env, await _jobs(env, view).recover())
+        await create_job(env, await with_deleted_roles(env, view, await _jobs(env, view).recover()))
 
 
 async def run_live_job(env: Env, view: RestoreView, plan: RestorePlan) -> None:

@@ -20,6 +20,7 @@ from matriarch.controller.operations import admission
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application, credentials
+from matriarch.controller.restore.deleted_roles import disable_late_deletions
 from matriarch.controller.restore.gather import read_restore
 from matriarch.controller.restore.modes import SEQUENCES, Step
 from matriarch.controller.restore.new_cluster import scheduled_jobs_note
@@ -74,6 +75,7 @@ async def _advance(env: Env, view: RestoreView) -> RestorePlan:
     # Record the plan before acting on it, so that a restarted controller continues from the same step.
     if _ends_step(view, plan):
         await _record_on_backup(env, view)
+        await disable_late_deletions(env, view, plan)
     await _record(env, view, plan)
     try:
         if plan.resume_job:

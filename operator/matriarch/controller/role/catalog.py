@@ -71,6 +71,7 @@ async def read_roles(connection: Connection) -> dict[str, ActualRole]:
             connection_limit=role.connection_limit,
             verifier=role.verifier,
             expires=role.expires,
+            comment=role.comment,
             memberships=tuple(Membership(*membership) for membership in role.memberships),
             settings=settings[name],
         )

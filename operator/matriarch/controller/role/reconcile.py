@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from functools import partial
 from typing import TypeVar
+
+import asyncpg
 
 from matriarch.api.role import DatabaseRole
 from matriarch.common.errors import Refused, Unavailable
@@ -20,6 +23,7 @@ from matriarch.controller.protected_secrets import SecretGuard
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.role import credentials
+from matriarch.controller.role.deletions import record_policy
 from matriarch.controller.role.server import Connect, apply_roles, drop_role
 from matriarch.controller.role.spec import Cluster, cluster_obstacle, desired_role, read_cluster, spec_problem
 from matriarch.controller.role.status import RoleView, report
@@ -29,6 +33,7 @@ from matriarch.decide.operations.holder import DECLARATIONS
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, NotFound
+from matriarch.sql.deleted_roles import remove_marks
 
 ROLES_OF_CLUSTER = "RolesOfCluster"
 """The kind of the queue key for all DatabaseRoles of one cluster."""
@@ -81,6 +86,9 @@ async def reconcile_cluster_roles(key: Key, env: Env) -> float | None:
     # Decide which resource manages each role, and which ones need a finalizer.
     views = _resolve_claims([RoleView(resource, DatabaseRole.model_validate(resource)) for resource in resources])
     can_drop = obstacle is None or obstacle.reason not in _NOTHING_TO_DROP
+    for view in views:
+        if has_finalizer(view.resource, FINALIZER) and not _needs_finalizer(view, can_drop=can_drop):
+            await _leave_role(env, view, cluster if obstacle is None else None)
     await _for_each(
         views,
         lambda view: set_finalizer(env, view.resource, FINALIZER, present=_needs_finalizer(view, can_drop=can_drop)),
@@ -193,7 +201,22 @@ async def _drop(env: Env, view: RoleView, cluster: Cluster, servers: list[Connec
         if secret is not None and credentials.belongs_to(secret, view.role, cluster):
             metadata = secret["metadata"]
             await env.kube.delete("Secret", cluster.namespace, metadata["name"], uid=metadata["uid"])
+        await record_policy(env, view.role)
     await set_finalizer(env, view.resource, FINALIZER, present=False)
+
+
+async def _leave_role(env: Env, view: RoleView, available_cluster: Object | None) -> None:
+    """Record why a role loses its finalizer without being dropped: it is retained now, or its cluster is gone."""
+    role = view.role
+    if not role.status.managed or view.rivals:
+        return
+    await record_policy(env, role)
+    # A resource that is deleted right after its change to Retain is never applied again.
+    if available_cluster is not None and role.metadata.deletion_timestamp:
+        with contextlib.suppress(Unavailable, asyncpg.PostgresError):  # Retain must always end a blocked deletion.
+            for writable in await sql.writable_clusters(env, available_cluster):
+                async with sql.connect(env, writable, read_cluster(available_cluster).database) as connection:
+                    await remove_marks(connection, role.spec.name)
 
 
 def _needs_finalizer(view: RoleView, *, can_drop: bool) -> bool:

@@ -135,5 +135,6 @@ def desired_role(role: DatabaseRole, cluster: Cluster, credentials: Credentials 
         grants=tuple(grants),
         former_schemas=frozenset(role.status.schemas or ()),
         credentials=credentials,
+        is_marked=spec.deletion_policy == "Delete",
         is_managed=bool(role.status.managed),
     )

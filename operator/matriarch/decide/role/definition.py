@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from matriarch.decide.role.facts import ActualRole, Change, Credentials, DesiredRole
 from matriarch.decide.role.rotation import login_roles
 from matriarch.postgres import scram
+from matriarch.postgres.role_mark import comment_sql, is_marked
 from matriarch.postgres.role_settings import assignment, parameter_name
 from matriarch.postgres.sql import literal, quote
 
@@ -28,6 +29,9 @@ def definition_changes(desired: DesiredRole, roles: Roles) -> list[Change]:
         *_settings(desired.name, settings, actual),
         *_password(desired.name, desired.credentials, actual),
     ]
+    if desired.is_marked != is_marked(actual.comment):
+        sql = comment_sql(desired.name, actual.comment, marked=desired.is_marked)
+        changes.append(Change(sql, f"COMMENT ON ROLE {quote(desired.name)}", is_drift=False))
     # PostgreSQL reads these attributes and all settings from the role that logs in, and ignores those of its groups.
     attributes = dict.fromkeys(("SUPERUSER", "CREATEDB", "CREATEROLE", "BYPASSRLS"), False)
     for keyword in ("LOGIN", "REPLICATION"):

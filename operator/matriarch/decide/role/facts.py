@@ -39,6 +39,7 @@ class DesiredRole:
     grants: tuple[Grant, ...] = ()
     former_schemas: frozenset[str] = frozenset()  # covered by an earlier spec
     credentials: Credentials | None = None
+    is_marked: bool = False  # it is dropped with its resource; see deleted.py
     is_managed: bool = False  # this resource has applied the role before
 
     @property
@@ -61,6 +62,7 @@ class ActualRole:
     connection_limit: int = -1
     verifier: str | None = field(default=None, repr=False)
     expires: bool = False
+    comment: str | None = None
     memberships: tuple[Membership, ...] = ()
     settings: Mapping[tuple[str, str], str] = field(default_factory=dict)  # by database ("" for all) and parameter
 

@@ -106,6 +106,8 @@ class JobTemplate:
     """The instance whose volume is mounted read-only. The Job runs on that instance's node."""
     password: str | None = None
     """The Secret with a `password`, if the server requires one in addition to the certificate."""
+    variables: Mapping[str, str] = field(default_factory=dict)
+    """Further environment variables, whose values are JSON."""
     node_selector: Mapping[str, str] = field(default_factory=dict)
     node_affinity: Mapping[str, Any] = field(default_factory=dict)
     """The entry for the Pod's `affinity`."""
@@ -311,6 +313,7 @@ def _container(template: JobTemplate) -> Object:
         {"name": "MATRIARCH_JOB", "value": escape_json(template.task)},
         {"name": "HOME", "value": "/tmp"},  # noqa: S108 - an emptyDir private to this Pod
     ]
+    env += [{"name": name, "value": escape_json(value)} for name, value in template.variables.items()]
     if template.password is not None:
         source = {"secretKeyRef": {"name": template.password, "key": "password"}}
         env.append({"name": "PGPASSWORD", "valueFrom": source})

@@ -14,6 +14,7 @@ from itertools import chain
 
 import asyncpg
 
+from matriarch.backup.postgresql.deleted_roles import disable_in_dump
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.load import search_path, target
 from matriarch.backup.postgresql.load.errors import load_error, skip_warning
@@ -40,6 +41,7 @@ from matriarch.postgres.sql import quote
 from matriarch.repository import failed_checks
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database, Section
+from matriarch.repository.names import parse_timestamp
 from matriarch.repository.stores.base import Store
 from matriarch.sql.application import ApplicationSettings, application_settings
 from matriarch.sql.server import Server, Session
@@ -166,7 +168,7 @@ async def load(
             saved = (await asyncio.to_thread(splitter.whole, section)).decode()
             saved = await locales_for("UTF8").adapt_roles(saved)
             saved = without_removed_settings(saved, major, warn_once)
-            roles_sql, deferred = await _prepare_roles(request, server, session, saved, created_roles)
+            roles_sql, deferred = await _prepare_roles(request, server, session, opened, saved, created_roles)
             global_statements += deferred
             # Use one transaction, because the next attempt would treat half-created roles as the target's own.
             await _feed(
@@ -221,7 +223,12 @@ async def load(
 
 
 async def _prepare_roles(
-    request: RestoreRequest, server: Server, session: Session, saved: str, created_roles: set[str]
+    request: RestoreRequest,
+    server: Server,
+    session: Session,
+    opened: OpenedManifest,
+    saved: str,
+    created_roles: set[str],
 ) -> tuple[bytes, list[str]]:
     """Adapt the roles' SQL to the target. Return it, and the statements for all roles, which must be loaded last."""
     roles_sql, global_statements = roles.split_settings(saved.encode())
@@ -239,6 +246,8 @@ async def _prepare_roles(
         request.tracker.warnings.append(
             f"Rotated logins of existing roles are restored without a password: {', '.join(stale)}."
         )
+    roles_sql, warnings = disable_in_dump(roles_sql, existing_roles, parse_timestamp(opened.body.started))
+    request.tracker.warnings[:0] = warnings  # first, because a status has room for only some
     return roles_sql, global_statements
 
 

@@ -22,6 +22,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
+from matriarch.backup.postgresql.deleted_roles import disable_recovered
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.recovery import kept_copy, later_writes, system_identifier
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
@@ -40,7 +41,7 @@ from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask
 from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.postgres.restore_marker import MARK, RESTORED, restored_by
 from matriarch.postgres.volume_lock import VolumeLock
-from matriarch.repository.names import timestamp
+from matriarch.repository.names import parse_timestamp, timestamp
 from matriarch.repository.stores.base import Store
 
 _LOCK_WAIT = 120.0  # Seconds. A previous run may still be exiting.
@@ -86,6 +87,8 @@ async def _recover(job: Job, task: RecoverTask, temporary: TemporaryServer) -> R
     end = await replay(source, plan, temporary)
 
     job.tracker.step("Finishing")
+    data_time = end.last_commit or parse_timestamp(plan.opened.body.started)
+    job.tracker.warnings += await disable_recovered(temporary.server, data_time)
     findings = await kept_copy.finish(temporary, own=_is_own(task, plan))
     job.tracker.warnings += findings.warnings
     result = replace(await _finish(task, plan, temporary, end, findings), reused=job.tracker.reused)
