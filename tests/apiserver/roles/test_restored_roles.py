@@ -13,14 +13,14 @@ from matriarch.controller.restore.client_access import update_client_access
 from matriarch.controller.role.deletions import read_deleted
 from matriarch.decide.role.deleted import VARIABLE
 from tests.apiserver.backup_world import backup_result, status_and_reason, task_of
-from tests.apiserver.jobs.restores import complete_verify_job, restore_result
-from tests.apiserver.jobs.test_logical_restore_in_place import (
+from tests.apiserver.jobs.in_place_restores import (
     advance_to_closed_gate,
     closed_by,
     request_restore,
     set_up_application,
 )
-from tests.apiserver.roles.test_roles import READY, Roles, connect_to
+from tests.apiserver.jobs.restores import complete_verify_job, restore_result
+from tests.apiserver.roles.roles_world import READY, Roles, connect_to
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 
 __all__ = ["box", "pg_rootfs", "pg_template"]
