@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+
+import apsw
 
 from matriarch.repository import catalog, failed_checks
 from tests.sqlite.damaged_backups import BAD_INDEX, flip
@@ -59,6 +62,17 @@ def test_a_wrong_key_or_a_failed_query_records_nothing(project: Project) -> None
     assert project.run("drill").returncode != 0
     assert project.run("verify").returncode != 0
     assert list(project.store.list(catalog.CHECKS)) == []
+
+
+def test_an_index_on_a_function_that_the_application_redefines_records_nothing(project: Project) -> None:
+    with contextlib.closing(apsw.Connection(str(project.database))) as connection:
+        connection.create_scalar_function("lower", str.lower, 1, deterministic=True)  # as SQLite's ICU extension does
+        connection.execute("CREATE TABLE city (name); CREATE INDEX by_name ON city (lower(name))")
+        connection.execute("INSERT INTO city VALUES ('Örebro')")
+    project.backup()
+    assert "by_name" in project.run("drill").stderr
+    assert list(project.store.list(catalog.CHECKS)) == []
+    project.json("restore", "--to", "file:copy.db")
 
 
 def test_a_store_that_cannot_be_written_gives_a_warning(project: Project) -> None:

@@ -14,7 +14,7 @@ from functools import partial
 
 JOB_LOG = "the Job's log"
 """Where the full error is, in the words of the Job itself. The controller replaces them with a command."""
-NO_FOREIGN_SERVERS = "a rehearsal cannot connect to other servers"
+NO_FOREIGN_SERVERS = "a temporary server cannot connect to other servers"
 """A copy's PGSERVICE. No such service exists, so libpq fails before it connects, for postgres_fdw and dblink."""
 _WITHHELD = "the details may quote a row"
 STATES_WITH_VALUES = ("22", "P0")
@@ -61,6 +61,7 @@ _QUOTES_STATEMENT = re.compile(
 _FOREIGN_SERVER = re.compile(
     rf"{NO_FOREIGN_SERVERS}|could not connect to server {_NAME}|could not establish connection|has no handler"
 )
+_READ_ONLY = re.compile(r"cannot execute [A-Z ]+ in a read-only transaction")  # as on a rehearsal's foreign server
 _RAISED = "(SQLSTATE P0"  # The text of a RAISE can imitate any of the known messages.
 
 # An error of PostgreSQL ends with its SQLSTATE, which our own hint may follow.
@@ -102,6 +103,8 @@ def known_part(error: str, sql: str = "") -> str | None:
         return match[0]
     if _FOREIGN_SERVER.search(error):
         return "it uses a foreign server that cannot be reached"
+    if match := _READ_ONLY.search(error):
+        return match[0]
     if (match := _QUOTES_STATEMENT.search(error)) is None:
         return None
     known = match[0]

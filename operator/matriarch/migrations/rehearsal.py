@@ -165,9 +165,12 @@ def _with_final_losses(
 def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (), *, strict: bool = False) -> None:
     """Raise Refused if a migration failed on the copy, or lost data there without being allowed to."""
     if (failure := rehearsal.failure) is not None:
+        advice = "Correct the migration or the data, and deploy again."
+        if "in a read-only transaction" in failure.error or "has no handler" in failure.error:
+            advice = "A rehearsal may not change a foreign server. If the migration must, deploy it without one."
         raise Refused(
             f"Migration {failure.migration} failed in the rehearsal. {failure.error}. Only the copy was affected, and "
-            "nothing was deployed. Correct the migration or the data, and deploy again.",
+            f"nothing was deployed. {advice}",
             reason=MigrationReason.REHEARSAL_FAILED,
         )
     if refused := rehearsal.unallowed(allow_destructive, strict=strict):

@@ -16,7 +16,9 @@ from urllib.parse import quote, urlencode
 
 import asyncpg
 
+from matriarch.backup.postgresql.drill.isolation import confine_for_migration, unconfined_warnings
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
+from matriarch.backup.postgresql.drill.sort_order import rebuild_misordered_indexes
 from matriarch.backup.postgresql.installed_tools import require_temporary_server, require_tool
 from matriarch.backup.postgresql.load.naming import BUILT_IN
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -32,7 +34,6 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch, watching_reserve
 from matriarch.common.stalls import time_limit
-from matriarch.decide.public_errors import NO_FOREIGN_SERVERS
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.spec import RestoreTask
 from matriarch.migrations.history import HISTORY_TABLES
@@ -60,24 +61,6 @@ _KEEP_PARTITION_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
     END IF;
 END $$"""  # noqa: S608 - made of constants
 
-_DISABLE_OTHER_WRAPPERS = """DO $$ DECLARE wrapper name; BEGIN
-    FOR wrapper IN SELECT fdwname FROM pg_foreign_data_wrapper JOIN pg_proc p ON p.oid = fdwhandler
-                   WHERE proname <> 'postgres_fdw_handler' LOOP
-        EXECUTE format('ALTER FOREIGN DATA WRAPPER %I NO HANDLER', wrapper);
-    END LOOP;
-END $$"""
-# The deploy would repeat a write of its rehearsal.
-_FORBID_FOREIGN_WRITES = """DO $$ DECLARE statement text; BEGIN
-    FOR statement IN
-        SELECT format('ALTER SERVER %I OPTIONS (%s %s ''false'')', srvname,
-                      CASE WHEN kind IN (SELECT option_name FROM pg_options_to_table(srvoptions)) THEN 'SET' END, kind)
-        FROM pg_foreign_server JOIN pg_foreign_data_wrapper w ON w.oid = srvfdw JOIN pg_proc p ON p.oid = fdwhandler,
-             unnest(ARRAY['updatable', 'truncatable']) kind
-        WHERE proname = 'postgres_fdw_handler'
-    LOOP
-        EXECUTE statement;
-    END LOOP;
-END $$"""
 # The real server may preload AGE in its configuration, which the copy lacks. The first Cypher query would then fail.
 _LOAD_AGE = """
     DO $$ BEGIN
@@ -177,7 +160,10 @@ async def restored_copy(
             adopt_server_settings=True,
         )
         load = _load_logical if opened.body.physical is None else _load_physical
-        yield await _prepare(server, await load(server, opened, request, options.database), options)
+        database = await load(server, opened, request, options.database)
+        async with server.server.session(database, name="matriarch rehearsal") as session:
+            tracker.warnings += await unconfined_warnings(session)
+        yield await _prepare(server, database, options)
 
 
 @contextlib.asynccontextmanager
@@ -199,8 +185,7 @@ async def empty_copy(engine: Engine, options: CopyOptions, name: str = "app") ->
 @contextlib.asynccontextmanager
 async def _isolated_server(options: CopyOptions) -> AsyncIterator[TemporaryServer]:
     async with temporary_server(options.scratch) as server:
-        if not options.reads_foreign_servers:
-            server.environment |= {"PGSERVICE": NO_FOREIGN_SERVERS, "PGSYSCONFDIR": str(server.sockets)}
+        server.reads_foreign_servers = options.reads_foreign_servers
         server.overrides |= {"fsync": "off", "track_counts": "on"}
         if options.loopback:
             _listen_on_loopback(server, options)
@@ -242,6 +227,7 @@ async def _load_physical(
         raise Refused(
             f"The copy did not finish its recovery: {server.error_message()}", reason=Reason.TIMED_OUT
         ) from None
+    await rebuild_misordered_indexes(server.server, only_if_changed=True)  # The migration would miss rows in them.
     return _choose_database(await read_databases(server.server), database)
 
 
@@ -261,8 +247,8 @@ async def _prepare(server: TemporaryServer, database: str, options: CopyOptions)
     password = secrets.token_hex(16)
     histories = [*HISTORY_TABLES.values(), *TOOL_HISTORIES]
     async with server.server.session(database, name="matriarch rehearsal") as session:
-        restriction = _FORBID_FOREIGN_WRITES if options.reads_foreign_servers else _DISABLE_OTHER_WRAPPERS
-        await session.execute(f"{_KEEP_PARTITION_TRIGGERS}; {_LOAD_AGE}; {restriction}")
+        await confine_for_migration(session, may_read=options.reads_foreign_servers)
+        await session.execute(f"{_KEEP_PARTITION_TRIGGERS}; {_LOAD_AGE}")
         role = await session.fetchval(_MIGRATING_ROLE, options.role, histories)
         await session.execute(
             "SET password_encryption = 'scram-sha-256';"

@@ -70,8 +70,15 @@ class StoredBackup:
 
     @property
     def problem(self) -> str:
-        """A sentence about the first defect, or "" for a good backup."""
-        return f"{self.manifest.body.name} is not good: {self.defects[0].text}." if self.defects else ""
+        """A description of the first defect, or "" for a good backup."""
+        if not self.defects:
+            return ""
+        name = self.manifest.body.name
+        defect = self.defects[0]
+        problem = f"{name} is not good: {defect.text}."
+        if defect.failure is None or defect.failure.depth is Depth.READ or defect.is_inherited:
+            return problem
+        return f"{problem} {defect.failure.advice(name)}"
 
 
 @dataclass(frozen=True, slots=True)

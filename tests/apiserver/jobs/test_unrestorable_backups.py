@@ -28,7 +28,7 @@ async def rollback_check(world: World, backup: str) -> str:
 @pytest.mark.core
 async def test_a_failed_drill_counts_until_one_passes(world: World) -> None:
     _, backup, job = await start_drill(world, cluster={"objectives": {"rpo": "15m"}})
-    await world.fail_job(job, failed_result("drill", Reason.RESTORE_FAILED, "psql could not load it."))
+    await world.fail_job(job, failed_result("drill", Reason.RESTORE_FAILED, "A row violates check constraint."))
     await world.reconcile("BackupSchedule", "hourly")
     assert await health_condition(world) == ("False", "LastBackupUnrestorable")
     assert await health_condition(world, "ObjectivesMet") == ("False", "DrillFailed")
@@ -53,7 +53,7 @@ async def test_a_failed_drill_withdraws_the_recovery_point_and_records_an_event(
 
     _, backup, job = await start_drill(world)
     assert await covered_until() == backup["status"]["startedAt"]
-    await world.fail_job(job, failed_result("drill", Reason.RESTORE_FAILED, "psql could not load it."))
+    await world.fail_job(job, failed_result("drill", Reason.RESTORE_FAILED, "A row violates check constraint."))
     await world.reconcile("BackupSchedule", "hourly")
     assert await covered_until() is None
     (event,) = [e for e in await world.kube.list("Event", world.namespace) if e["reason"] == "HealthDegraded"]

@@ -27,6 +27,10 @@ __all__ = ["store"]
         (Depth.READ, Refused("another key", reason=Reason.WRONG_KEY), False),
         (Depth.RESTORE, Corrupt("violates check constraint", reason=Reason.RESTORE_FAILED), True),
         (Depth.RESTORE, Corrupt("could not extend file: No space left on device", reason=Reason.RESTORE_FAILED), False),
+        (Depth.RESTORE, Corrupt('could not load library "postgis-3.so"', reason=Reason.RESTORE_FAILED), False),
+        (Depth.RESTORE, Corrupt("function st_x(point) does not exist", reason=Reason.RESTORE_FAILED), False),
+        (Depth.RESTORE, Corrupt("new row violates partition constraint", reason=Reason.RESTORE_FAILED), False),
+        (Depth.DRILL, Corrupt("PANIC:  could not fsync file: Invalid argument", reason=Reason.RESTORE_FAILED), False),
         (Depth.RESTORE, Refused("The target lacks a locale", reason=Reason.RESTORE_FAILED), False),
         (
             Depth.DRILL,

@@ -20,14 +20,18 @@ from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, duration
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
-from matriarch.decide.backup.failed_checks import Depth
+from matriarch.decide.backup.failed_checks import NO_EVIDENCE, Depth
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.repository import failed_checks, names
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite import database
-from matriarch.sql.sqlite.integrity import require_intact
+from matriarch.sql.sqlite.integrity import Integrity, check_integrity
 
+_COMPUTED_INDEXES = """
+    SELECT i.name FROM sqlite_schema t, pragma_index_list(t.name) i, pragma_index_xinfo(i.name) key
+    WHERE t.type = 'table' AND t.rootpage AND (i.partial OR key.cid = -2 OR key.coll <> 'BINARY')
+"""
 _MAX_VALUE_LENGTH = 100  # characters of a value that a message shows
 _STEPS_BETWEEN_POLLS = 10_000
 
@@ -99,7 +103,7 @@ def _drill(
         recording = contextlib.nullcontext() if state else failed_checks.recording(store, opened.manifest, Depth.DRILL)
         with recording, database.translate_errors(what):
             connection = copy.open(stop)
-            if require_intact(connection, what).incomplete_reason:
+            if _check_integrity(connection, what).incomplete_reason:
                 tracker.warnings.append(
                     "The integrity check was incomplete, because the schema needs functions, collations or "
                     "tokenizers that only the application has."
@@ -129,6 +133,24 @@ def _drill(
         age=round(max((started - state_time).total_seconds(), 0.0), 3),
         change_sets=len(state.change_sets) if state else 0,
     )
+
+
+def _check_integrity(connection: apsw.Connection, what: str) -> Integrity:
+    """Raise Corrupt for a fault. An application can redefine `lower` or NOCASE, and a sound index then differs here."""
+    result = check_integrity(connection)
+    if not result.faults:
+        return result
+    error = database.damaged(what, "; ".join(result.faults[:3]))
+    computed = set()
+    with contextlib.suppress(apsw.Error):  # The schema may be damaged too.
+        computed = {name for (name,) in connection.execute(_COMPUTED_INDEXES)}
+    if all(fault.partition(" index ")[2] in computed for fault in result.faults):
+        error = Corrupt(
+            f"In {what}, an index differs from its table: {result.faults[0]}. It uses an expression or a collation, "
+            f"which the application may define differently. Run PRAGMA integrity_check there. {NO_EVIDENCE}",
+            reason=error.reason,
+        )
+    raise error
 
 
 def _require_tables(what: str, tables: int) -> None:

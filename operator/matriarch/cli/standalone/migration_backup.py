@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Literal
 
+from matriarch.backup.postgresql.drill.isolation import UNCONFINED
 from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup
@@ -67,7 +68,8 @@ class MigrationBackup:
             tracker=self.access.tracker,
             stop=self.access.stop,
         ) as copy:
-            warn(*(warning for warning in self.access.tracker.warnings if warning.startswith(MISSING_LOCALE)))
+            warnings = self.access.tracker.warnings
+            warn(*(warning for warning in warnings if warning.startswith((MISSING_LOCALE, UNCONFINED))))
             yield copy
 
     async def rehearse(

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Collection, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from matriarch.backup.postgresql.drill.isolation import UNCONFINED
 from matriarch.backup.postgresql.drill.server import temporary_folder
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import StoreAccess
@@ -88,7 +89,11 @@ def check(
         return None
 
     error = terminal.run(work(), line=lambda: line, stop=stop.set)
-    terminal.warn(*tracker.warnings)
+    for warning in tracker.warnings:
+        if warning.startswith(UNCONFINED):  # The reviewer of a pull request sees only the report.
+            report.warnings.append(warning)
+        else:
+            terminal.warn(warning)
     if output == "json":
         failed = None if error is None else {"reason": getattr(error, "reason", ""), "message": str(error)}
         terminal.show_json({"safe": error is None, **encode(report), "error": failed})

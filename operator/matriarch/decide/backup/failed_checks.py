@@ -38,21 +38,55 @@ class FailedCheck:
         check = {Depth.READ: "verification", Depth.RESTORE: "a restore"}.get(self.depth, "a drill")
         return f"failed {check} at {self.time} ({self.reason})"
 
+    def advice(self, backup: str) -> str:
+        """Return how to clear the record, if it was mistaken."""
+        option = " --heapallindexed" if self.depth is Depth.HEAPALLINDEXED else ""
+        return f"`matriarch drill --backup {backup}{option}` checks it again."
+
 
 _DAMAGED_OBJECT = (Reason.MANIFEST_CORRUPT, Reason.OBJECT_CORRUPT, Reason.OBJECT_MISSING)
-_BAD_DATA = (Reason.RESTORE_FAILED, Reason.VERIFICATION_FAILED, Reason.DATABASE_CORRUPT)
+
+NO_EVIDENCE = "This does not show that the backup is damaged."
+"""Ends the message of a failed check whose cause may be a difference between the two machines."""
+
 # How PostgreSQL and its tools report a lack of resources, an interruption or a lost connection.
 _TRANSIENT = (
     *("no space left on device", "disk quota exceeded", "out of memory", "out of shared memory", "cannot allocate"),
     *("too many open files", "input/output error", "canceling statement", "deadlock detected", "too many clients"),
     *("connection to server", "server closed the connection", "terminating connection", "no connection to the server"),
 )
-# A server also fails to start for reasons of its own, such as its user, a missing locale or a killed process.
-_BAD_AT_START = ("PANIC:", "checkpoint record", "invalid page", "WAL ends before")
+# How they report that a file system or a build lacks something.
+_UNSUITABLE_MACHINE = (
+    *("permission denied", "read-only file system", "file too large", "not permitted", "not supported"),
+    *("invalid argument", "not implemented", "temporarily unavailable", "stale file handle"),
+)
+# A start or a load fails for countless reasons of the machine, such as its locales, libraries and build options. Only
+# these errors come from the data.
+_DAMAGED_DATA = (
+    *("PANIC:", "checkpoint record", "invalid page", "WAL ends before"),
+    *("violates check constraint", "violates foreign key constraint", "violates not-null constraint"),
+    *("violates unique constraint", "could not create unique index", "could not create exclusion constraint"),
+    *("The dump ends in the middle", "that pg_dump does not generate"),
+)
 
 
 def is_transient(message: str) -> bool:
     return any(text in message.lower() for text in _TRANSIENT)
+
+
+def is_machine_fault(message: str) -> bool:
+    """Return whether the cause is, or may be, on the machine that ran the check."""
+    is_unsuitable = any(text in message.lower() for text in _UNSUITABLE_MACHINE)
+    return is_unsuitable or is_transient(message) or NO_EVIDENCE in message
+
+
+def shows_damaged_data(reason: str, message: str) -> bool:
+    """Return whether a restore or its check would have failed in this way on any machine."""
+    if is_machine_fault(message):
+        return False
+    if reason == Reason.RESTORE_FAILED:
+        return any(text in message for text in _DAMAGED_DATA)
+    return reason in (Reason.VERIFICATION_FAILED, Reason.DATABASE_CORRUPT)
 
 
 def shows_bad_backup(depth: Depth, reason: str, message: str) -> bool:
@@ -62,6 +96,4 @@ def shows_bad_backup(depth: Depth, reason: str, message: str) -> bool:
     """
     if depth is Depth.READ:
         return reason in _DAMAGED_OBJECT
-    if reason == Reason.RESTORE_FAILED and depth.includes(Depth.DRILL):
-        return any(text in message for text in _BAD_AT_START) and not is_transient(message)
-    return reason in _BAD_DATA and not is_transient(message)
+    return shows_damaged_data(reason, message)

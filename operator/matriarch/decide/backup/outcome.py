@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_STATUS_TEXT
-from matriarch.decide.backup.failed_checks import is_transient
+from matriarch.decide.backup.failed_checks import is_machine_fault, shows_damaged_data
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.operations.states import WITHOUT_POD
@@ -27,8 +27,6 @@ _FAULTS = (
     Reason.OBJECT_CORRUPT,
     Reason.OBJECT_MISSING,
     Reason.BACKUP_NOT_FOUND,
-    Reason.RESTORE_FAILED,
-    Reason.VERIFICATION_FAILED,
 )
 
 
@@ -72,8 +70,8 @@ def is_unrestorable(backup: Mapping[str, Any]) -> bool:
 
 
 def blames_backup(reason: str, message: str) -> bool:
-    """Return whether a restore failed because of the backup, and not for lack of access, time or resources."""
-    return reason in _FAULTS and not is_transient(message)
+    """Return whether a restore failed because of the backup, and not because of the machine that tried it."""
+    return (reason in _FAULTS and not is_machine_fault(message)) or shows_damaged_data(reason, message)
 
 
 def can_attempt_restore(backup: Mapping[str, Any]) -> bool:

@@ -55,3 +55,8 @@ class ClusterLocale:
         if self.locale_provider == "icu":
             return [*options, "--locale-provider=icu", f"--icu-locale={self.locale or 'und'}", f"--locale={neutral}"]
         return [*options, "--locale-provider=libc", f"--locale={self.locale or neutral}"]
+
+
+def sorts_by_code_point(provider: str, collate: str) -> bool:
+    """Return whether every machine sorts alike. `provider` is the letter in pg_database or pg_collation."""
+    return provider == "b" or (provider == "c" and collate.partition(".")[0] in ("C", "POSIX"))

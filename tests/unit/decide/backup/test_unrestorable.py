@@ -2,6 +2,7 @@
 
 import pytest
 
+from matriarch.decide.backup.failed_checks import NO_EVIDENCE
 from matriarch.decide.backup.outcome import UNRESTORABLE, backup_outcome, blames_backup, needs_full_backup
 from matriarch.decide.waits import WaitState, await_backup
 
@@ -23,6 +24,9 @@ def physical(name, parent=None, *, failed=False, store="main"):
         ("VerificationFailed", "", True),
         ("RestoreFailed", "violates check constraint", True),
         ("RestoreFailed", "could not extend file: No space left on device", False),
+        ("RestoreFailed", "The target lacks an extension of the source. The backup is intact.", False),
+        ("RestoreFailed", "FATAL:  database locale is incompatible with operating system", False),
+        ("VerificationFailed", f"pg_amcheck failed. {NO_EVIDENCE}", False),
         ("StoreUnavailable", "", False),
         ("QueryFailed", "", False),
     ],

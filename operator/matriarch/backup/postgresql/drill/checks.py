@@ -9,12 +9,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from matriarch.backup.postgresql import amcheck as pg_amcheck
+from matriarch.backup.postgresql.databases import format_names
+from matriarch.backup.postgresql.drill.isolation import disable_other_wrappers, unconfined_warnings
 from matriarch.backup.postgresql.drill.server import TemporaryServer
+from matriarch.backup.postgresql.drill.sort_order import rebuild_misordered_indexes, sort_order_warning
 from matriarch.backup.postgresql.logical.fingerprint import find_tables
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import NO_EVIDENCE
 from matriarch.jobs.drill_spec import Amcheck, DrillQuery
 from matriarch.postgres.sql import quote
 from matriarch.sql.reindex.databases import read_databases
@@ -60,10 +64,41 @@ async def _is_citus_shard(session: Session) -> bool:
     return bool(await session.fetchval("SELECT groupid <> 0 FROM pg_dist_local_group"))
 
 
-async def amcheck(temporary: TemporaryServer, how: Amcheck, stop: StopFlag) -> None:
+async def amcheck(temporary: TemporaryServer, how: Amcheck, stop: StopFlag, *, is_loaded: bool = False) -> None:
     """Run pg_amcheck on every table and B-tree index of every database. Raises Corrupt (VerificationFailed)."""
     options = ["--all", "--install-missing=pg_catalog", *(["--heapallindexed"] if how == "heapallindexed" else [])]
-    await pg_amcheck.amcheck(options, temporary.server.environment(name="matriarch drill"), "the restored data", stop)
+    environment = temporary.server.environment(name="matriarch drill")
+    await pg_amcheck.amcheck(options, environment, "the restored data", stop, is_loaded=is_loaded)
+
+
+async def amcheck_recovered(temporary: TemporaryServer, how: Amcheck, stop: StopFlag) -> list[str]:
+    """Like `amcheck`, for files that another machine may have written. Return warnings."""
+    try:
+        await amcheck(temporary, how, stop)
+    except Corrupt:
+        rebuilt = await rebuild_misordered_indexes(temporary.server, compare_tables=how == "heapallindexed")
+        if not rebuilt:
+            raise
+    else:
+        return []
+    await amcheck(temporary, how, stop)
+    if faulty := [index.name for index in rebuilt if index.has_same_libraries]:
+        raise Corrupt(
+            f"pg_amcheck failed on the restored data: these indexes are out of order: {format_names(faulty)}. The "
+            "source seems to sort text as this machine does, so check them there, and run REINDEX. The tables are "
+            f"intact. {NO_EVIDENCE}",
+            reason=Reason.VERIFICATION_FAILED,
+        )
+    return [sort_order_warning(rebuilt)]
+
+
+async def find_unconfined_code(temporary: TemporaryServer) -> list[str]:
+    """Return a warning for each database whose code can reach beyond the server."""
+    warnings = []
+    for name in await read_databases(temporary.server):
+        async with temporary.server.session(name, name="matriarch drill") as session:
+            warnings += await unconfined_warnings(session)
+    return warnings
 
 
 async def run_queries(temporary: TemporaryServer, queries: Sequence[DrillQuery]) -> None:
@@ -80,6 +115,8 @@ async def run_queries(temporary: TemporaryServer, queries: Sequence[DrillQuery])
         for name in {q.database for q in queries} & databases:
             await session.execute(f"GRANT CONNECT ON DATABASE {quote(name)} TO {role}")
             await session.execute(f"ALTER DATABASE {quote(name)} CONNECTION LIMIT -1")
+            async with temporary.server.session(name, name="matriarch drill") as queried:
+                await disable_other_wrappers(queried)
     for query in queries:
         if query.database not in databases:
             raise _failed(query, f"the backup has no database {query.database}")

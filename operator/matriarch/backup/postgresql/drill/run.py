@@ -153,10 +153,14 @@ async def _drill(
         contents = await _load(temporary, source, store, opened)
     clock.step("Amcheck")
     depth = Depth.HEAPALLINDEXED if task.amcheck == "heapallindexed" else Depth.DRILL
-    async with failed_checks.recording_failure(store, opened.manifest, depth):
-        await checks.amcheck(temporary, task.amcheck, source.stop)
+    if task.method == "physical":
+        async with failed_checks.recording_failure(store, opened.manifest, depth):
+            clock.warnings += await checks.amcheck_recovered(temporary, task.amcheck, source.stop)
+    else:
+        await checks.amcheck(temporary, task.amcheck, source.stop, is_loaded=True)
     await asyncio.to_thread(failed_checks.record_success, store, opened.manifest, depth)
     clock.step("Querying")
+    clock.warnings += await checks.find_unconfined_code(temporary)
     queries = task.queries
     in_backup = [database.name for database in opened.details.databases]
     if task.method == "logical" and POSTGRES in in_backup:

@@ -1,6 +1,6 @@
 """The temporary PostgreSQL server of drills, rehearsals, undo, table restores, recoveries and major upgrades.
 
-It listens only on a Unix socket and ignores the configuration that came with its data.
+It listens only on a Unix socket, ignores the configuration that came with its data, and connects to no other server.
 """
 
 from __future__ import annotations
@@ -19,9 +19,12 @@ from pathlib import Path
 from typing import IO, Any
 
 from matriarch.backup.postgresql.drill.account import Account, find_account
+from matriarch.backup.postgresql.drill.isolation import libpq_variables
 from matriarch.backup.postgresql.drill.programs import STOP_TIMEOUT, cannot_start, run_program, start_program
 from matriarch.backup.postgresql.drill.settings import (
     HBA,
+    NO_SCHEDULED_JOBS,
+    NO_SESSION_LIBRARIES,
     PORT,
     extension_settings,
     last_log_error,
@@ -37,7 +40,6 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch, watching_reserve
 from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
-from matriarch.common.scratch_folder import remove_folder as remove_folder  # noqa: PLC0414
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
 from matriarch.postgres.controldata import ControlData, parse_controldata
 from matriarch.postgres.restore_marker import failed_on_unlogged_file, origin_limits
@@ -76,6 +78,7 @@ class TemporaryServer:
     overrides: dict[str, str] = field(default_factory=dict)
     """Settings that replace those of a drill."""
     environment: dict[str, str] = field(default_factory=dict)
+    reads_foreign_servers: bool = False  # Its own connections are then read-only, instead of failing.
     forwards_log: bool = False  # to this process's log
     log_lines: deque[str] = field(default_factory=lambda: deque(maxlen=_LOG_LINES), repr=False)
     _tables: int | None = None  # of the logical backup that it will load
@@ -100,7 +103,7 @@ class TemporaryServer:
         """
         port = self.overrides.get("port", str(PORT))
         address = {"host": str(self.sockets), "port": port, "user": self.superuser, "dbname": "postgres"}
-        return Server(address, parameters=restore_parameters(self.major * 10000))
+        return Server(address, parameters=restore_parameters(self.major * 10000) | NO_SESSION_LIBRARIES)
 
     def program(self, name: str, major: int | None = None) -> str:
         return str(self.bin_dir / name) if self.bin_dir else find_tool(name, major or data_major(self.data))
@@ -181,16 +184,18 @@ class TemporaryServer:
         for name, text in files.items():
             (self.folder / name).write_text(text)
         control = await self.read_control()
+        further_libraries = os.environ.get(PRELOAD_VARIABLE, "")
         chosen = {
             **{name: str(self.folder / name) for name in files},
             **supported(settings(str(self.sockets), control.critical["max_prepared_transactions"]), self.major),
             **lock_settings(control.critical, self._tables),
             **origin_limits(data_major(self.data)),
             **extension_settings(extensions),
-            **worker_settings(extensions, self.major),
+            **worker_settings(extensions, further_libraries, self.major),
+            **(NO_SCHEDULED_JOBS if further_libraries else {}),
             **self.overrides,
         }
-        preload = libraries(f"{chosen['shared_preload_libraries']},{os.environ.get(PRELOAD_VARIABLE, '')}")
+        preload = libraries(f"{chosen['shared_preload_libraries']},{further_libraries}")
         return chosen | {"shared_preload_libraries": ",".join(preload)}
 
     async def launch(self, extensions: Mapping[str, Collection[str]]) -> None:
@@ -248,7 +253,8 @@ class TemporaryServer:
     def _prepare(self, program: str, arguments: Iterable[str]) -> tuple[list[str], dict[str, Any]]:
         """Give the files to the server's account, and return the command and the options for `start_program`."""
         command = [program, "-D", str(self.data), *arguments]
-        options = {"env": {"HOME": str(self.folder), **self.environment}}
+        libpq = libpq_variables(self.sockets, may_read=self.reads_foreign_servers)
+        options = {"env": {"HOME": str(self.folder), **libpq, **self.environment}}
         if self.account is None:
             return command, options
         try:

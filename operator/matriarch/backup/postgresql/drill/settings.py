@@ -15,6 +15,14 @@ _MAX_CONNECTIONS = 100  # Only the work's own sessions connect, and each allowed
 _MAX_LOCKS = 600_000  # The lock table must fit in the default memory of a Job.
 _LOCKS_PER_TABLE = 20  # for its indexes, TOAST table, types and constraints
 _LOCKS_OF_UNKNOWN_SOURCE = 100_000  # as with 100 connections and max_locks_per_transaction = 1000
+NO_SESSION_LIBRARIES = {"session_preload_libraries": "", "local_preload_libraries": ""}
+"""Sessions must set these too, because ALTER DATABASE and ALTER ROLE override the command line."""
+NO_SCHEDULED_JOBS = {
+    "cron.launch_active_jobs": "off",
+    "timescaledb.max_background_workers": "0",
+    "pg_net.batch_size": "0",
+}
+"""For libraries that the user preloads. Undo's hot standby must allow as many background workers as its source."""
 
 
 def settings(socket_folder: str, prepared: int) -> Mapping[str, str]:
@@ -38,8 +46,7 @@ def settings(socket_folder: str, prepared: int) -> Mapping[str, str]:
         "max_logical_replication_workers": "0",
         "max_worker_processes": "0",  # No extension can start a scheduler or any other background worker.
         "shared_preload_libraries": "",
-        "session_preload_libraries": "",
-        "local_preload_libraries": "",
+        **NO_SESSION_LIBRARIES,
         "event_triggers": "off",
         # With hot standby, recovery would abort if the source allowed more connections than this server.
         "hot_standby": "off",
@@ -91,10 +98,11 @@ def extension_settings(extensions: Mapping[str, Collection[str]]) -> dict[str, s
     return chosen
 
 
-def worker_settings(extensions: Mapping[str, Collection[str]], major: int) -> dict[str, str]:
+def worker_settings(extensions: Mapping[str, Collection[str]], further_libraries: str, major: int) -> dict[str, str]:
     """Allow the worker that a migration's REPACK (CONCURRENTLY) needs, unless an extension could take it."""
     preload = extension_settings(extensions)["shared_preload_libraries"]
-    return {"max_worker_processes": "1"} if major >= 19 and preload in ("", "pgaudit") else {}
+    is_free = preload in ("", "pgaudit") and not further_libraries
+    return {"max_worker_processes": "1"} if major >= 19 and is_free else {}
 
 
 HBA = "local all all trust\n"

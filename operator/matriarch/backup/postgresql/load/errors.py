@@ -10,7 +10,10 @@ from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import NO_EVIDENCE
+from matriarch.postgres.config.locale import sorts_by_code_point
 from matriarch.postgres.providers import LeftOut
+from matriarch.repository.manifest_body import Database
 
 _MAX_LISTED = 5  # differences in a message
 LACKS_LOCALE = (
@@ -49,6 +52,9 @@ _NAMES_ONLY = re.compile(
     r"|invalid value for parameter|canceling statement|deadlock detected|division by zero|index row |stack depth"
     r"|query would be affected by row-level|temporary file size|[\w ]+ (must|can only) be (pre)?loaded"
 )
+_DEPENDS_ON_ORDER = re.compile(
+    r"(check|partition|unique|exclusion) (constraint|index)|no partition of|partition .* overlap"
+)
 # A server's message in the output of psql or pg_restore, which follows its severity.
 _SERVER_MESSAGE = re.compile(r"(?<=:  ).*?(?= psql:| pg_restore: |$)")
 # Of the statements that a restore can skip, only this one reads rows.
@@ -83,19 +89,36 @@ def load_error(operation: str, text: str) -> Refused | Corrupt:
 
 
 @contextlib.contextmanager
-def blaming_locale_fallback(warnings: Sequence[str]) -> Iterator[None]:
-    """Under another locale, a sound backup can violate a constraint or a partition's bounds. That is no damage."""
+def blaming_locale(warnings: Sequence[str], databases: Sequence[Database]) -> Iterator[None]:
+    """Under another locale, a sound backup can violate a constraint or a partition's bounds. That is no damage.
+
+    Another C library can make a locale of the same name another one.
+    """
     try:
         yield
     except Corrupt as error:
-        fallback = next((warning for warning in warnings if warning.startswith(MISSING_LOCALE)), None)
-        if fallback is None or error.reason not in (Reason.RESTORE_FAILED, Reason.VERIFICATION_FAILED):
+        if error.reason not in (Reason.RESTORE_FAILED, Reason.VERIFICATION_FAILED):
             raise
-        message = f"{str(error).rstrip('.')}. {fallback} That can be the cause, so install the locale and try again."
-        raise Refused(message, reason=error.reason) from error
+        if fallback := next((warning for warning in warnings if warning.startswith(MISSING_LOCALE)), None):
+            cause = f"{fallback} That can be the cause, so install the locale and try again."
+        elif _DEPENDS_ON_ORDER.search(str(error)) and not all(map(_sorts_by_code_point, databases)):
+            cause = "The target may sort text differently than the source, so try one with the source's C library."
+        else:
+            raise
+        message = str(error).removesuffix(NO_EVIDENCE).rstrip(". ")
+        raise Refused(f"{message}. {cause} {NO_EVIDENCE}", reason=error.reason) from error
+
+
+def _sorts_by_code_point(database: Database) -> bool:
+    properties = database.properties
+    return properties is not None and sorts_by_code_point(properties.provider, properties.collate)
 
 
 def difference_error(name: str, differences: list[Difference]) -> Corrupt:
+    """Only a row count is the same everywhere. Another version of an extension or a library can change the rest."""
     examples = "; ".join(map(str, differences[:_MAX_LISTED]))
     more = f"; and {len(differences) - _MAX_LISTED} more" if len(differences) > _MAX_LISTED else ""
-    return Corrupt(f"Database {name} differs from the backup: {examples}{more}.", reason=Reason.VERIFICATION_FAILED)
+    message = f"Database {name} differs from the backup: {examples}{more}."
+    if not any(difference.is_in_count for difference in differences):
+        message += f" {NO_EVIDENCE}"
+    return Corrupt(message, reason=Reason.VERIFICATION_FAILED)

@@ -31,7 +31,7 @@ from matriarch.backup.postgresql.load import (
     unsaved_objects,
 )
 from matriarch.backup.postgresql.load.compare import measure
-from matriarch.backup.postgresql.load.errors import blaming_locale_fallback, difference_error, load_error
+from matriarch.backup.postgresql.load.errors import blaming_locale, difference_error, load_error
 from matriarch.backup.postgresql.load.extension_rows import MovedRows
 from matriarch.backup.postgresql.load.left_out import exclude
 from matriarch.backup.postgresql.load.loader import check_object, load
@@ -94,7 +94,7 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     await asyncio.to_thread(check_before_restore, request.store, opened.manifest, is_latest=task.backup == "latest")
     recording = failed_checks.recording_failure(request.store, opened.manifest, Depth.RESTORE)
     async with recording if request.is_managed else contextlib.nullcontext():
-        with blaming_locale_fallback(request.tracker.warnings):
+        with blaming_locale(request.tracker.warnings, opened.details.databases):
             result = await _restore(request, opened)
     if not result.schemas and not task.left_out and len(result.databases) == len(opened.details.databases):
         await asyncio.to_thread(failed_checks.record_success, request.store, opened.manifest, Depth.RESTORE)
@@ -482,7 +482,7 @@ async def _amcheck(server: Server, database: Database, destination: TargetDataba
         was_installed = await session.fetchval("SELECT true FROM pg_catalog.pg_extension WHERE extname = 'amcheck'")
         await session.execute("CREATE EXTENSION IF NOT EXISTS amcheck WITH SCHEMA pg_catalog")
         options = [f"--jobs={max(jobs, 2)}", "--database", destination.temporary]
-        await amcheck(options, server.environment(name="matriarch restore"), database.name, stop)
+        await amcheck(options, server.environment(name="matriarch restore"), database.name, stop, is_loaded=True)
         if not was_installed:
             await session.execute("DROP EXTENSION amcheck")
     finally:

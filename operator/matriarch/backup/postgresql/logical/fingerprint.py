@@ -203,6 +203,7 @@ class Difference:
     detail: str
     extra_table: str | None = None
     """`schema.name`, if the difference is a table that the manifest does not list."""
+    is_in_count: bool = False  # of a table's rows
 
     def __str__(self) -> str:
         return f"{self.what}: {self.detail}"
@@ -321,7 +322,7 @@ def _combine_tables(first: Table, second: Table) -> Table:
 
 def _compare_rows(label: str, expected: Table, actual: Table) -> list[Difference]:
     if actual.rows != expected.rows:
-        return [Difference(label, f"has {actual.rows} rows, but the backup has {expected.rows}")]
+        return [Difference(label, f"has {actual.rows} rows, but the backup has {expected.rows}", is_in_count=True)]
     if actual.hash != expected.hash:
         return [Difference(label, f"the content of its {expected.rows} rows differs from the backup")]
     return []

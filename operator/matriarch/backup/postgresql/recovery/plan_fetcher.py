@@ -10,13 +10,14 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from matriarch.backup.postgresql.drill.server import TemporaryServer, remove_folder
+from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
 from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes, shell_command
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.common.cancellation import in_thread
+from matriarch.common.scratch_folder import remove_folder
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.

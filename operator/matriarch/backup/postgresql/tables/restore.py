@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 
 import asyncpg
 
+from matriarch.backup.postgresql.drill.isolation import unconfined_warnings
 from matriarch.backup.postgresql.drill.server import START_TIMEOUT, temporary_server
 from matriarch.backup.postgresql.load import disk_space
 from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
@@ -182,6 +183,8 @@ async def _loaded(
         )
         # A replaced collation reaches the restored tables. Other warnings concern only the temporary server.
         tracker.warnings[:] = [warning for warning in tracker.warnings if warning.startswith(MISSING_LOCALE)]
+        async with place.server.session(database, name=_NAME) as session:
+            tracker.warnings += await unconfined_warnings(session)
         is_complete = not databases[task.database].unlogged_skipped
         yield _RestoredBackup(place.server, database, opened.body.name, has_unlogged_rows=is_complete)
 

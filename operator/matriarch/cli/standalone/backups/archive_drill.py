@@ -14,6 +14,7 @@ from matriarch.backup.postgresql.drill.job_handlers import summarize_drill
 from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.standalone.backups.archived_server import expected_databases, find_archives, is_in_use
 from matriarch.cli.standalone.backups.outcomes import recording_drill
+from matriarch.cli.standalone.backups.repeated_drill import repeat_failed_drills
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.cancellation import in_thread
 from matriarch.common.stalls import MAX_RUN_SECONDS
@@ -31,6 +32,8 @@ async def drill_archive(
     """
     if options.backup_id != "latest":
         return None
+    scratch = (options.folder or Path(tempfile.gettempdir())).absolute()
+    await repeat_failed_drills(access, scratch, clock)
     databases = expected_databases(access, named)
     archives = await in_thread(lambda: find_archives(access, databases))
     if not archives or not await in_thread(lambda: is_in_use(access, archives[0], databases)):
@@ -41,7 +44,7 @@ async def drill_archive(
     task = DrillTask(
         backup=base.manifest.body.name,
         method="physical",
-        folder=str((options.folder or Path(tempfile.gettempdir())).absolute()),
+        folder=str(scratch),
         archive=True,
         queries=tuple(
             DrillQuery(name=str(number), sql=text, database=databases[0] if databases else options.database)

@@ -12,6 +12,7 @@ from matriarch.cli.standalone import last_results
 from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import is_machine_fault
 
 T = TypeVar("T")
 
@@ -69,7 +70,8 @@ def recording_drill(url: str | None, backup: str) -> Iterator[None]:
         if url is not None and getattr(error, "reason", "") != Reason.CANCELLED:
             # A drill also fails for lack of disk space or programs, even if the backup is sound.
             reason = getattr(error, "reason", "")
-            if not isinstance(error, Corrupt) and reason != Reason.QUERY_FAILED:
+            is_in_data = isinstance(error, Corrupt) and not is_machine_fault(str(error))
+            if not is_in_data and reason != Reason.QUERY_FAILED:
                 reason = "DrillNotCompleted"
             drill = LastDrill(last_drill(url).passed_at, reason, f"The drill of {backup} failed: {error}")
             last_results.save(url, _DRILL, to_document(drill))
