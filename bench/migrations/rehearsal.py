@@ -24,7 +24,7 @@ RETYPE = 'ALTER TABLE "ProjectFile" ALTER "updatedAt" TYPE date;'
 
 async def main() -> None:
     started = time.monotonic()
-    async with open_database(os.environ["DATABASE_URL"]) as database:
+    async with open_database(os.environ["DATABASE_URL"], durable=False) as database:
         await database.create_history("_prisma_migrations")
         file = MigrationFile("9_change", CHANGE + RETYPE * (database.engine == "postgresql"))
         rehearsal = await rehearse(database, MigrationSource("prisma", (file,)))

@@ -15,7 +15,7 @@ from matriarch.common.errors import Refused
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions
 from matriarch.jobs.result import Result
 from matriarch.migrations import job_handlers
-from matriarch.migrations.database import open_database
+from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed
 from matriarch.migrations.rehearsal import rehearse
 from tests.migrations.folders import FOLDERS, execute, insert_log_sql, logged_numbers, write_sql_migrations
@@ -84,7 +84,12 @@ def migrate_as_0_3(project: Project, name: str, sql: str) -> None:
     """Run the whole file, and write the row that version 0.3 wrote."""
     write_sql_migrations(project, {f"{name}.sql": sql})
     execute(project, sql)
-    project.call(lambda database, _: database.create_history("_matriarch_migrations"))
+
+    async def create_history(database, _) -> None:
+        async with database.deploy_lock(Timeouts(), lambda: None):
+            await database.create_history("_matriarch_migrations")
+
+    project.call(create_history)
     project.sql(
         "INSERT INTO _matriarch_migrations (id, checksum, finished_at, migration_name, applied_steps_count) VALUES "
         f"('{uuid.uuid4()}', '{hashlib.sha256(sql.encode()).hexdigest()}', current_timestamp, '{name}', 1)"

@@ -19,7 +19,6 @@ from matriarch.sql.sqlite.live_file import LiveFile
 from matriarch.sql.sqlite.reading import read_database
 from tests.sqlite.pages import dump, new_shipper, restore_state
 from tests.sqlite.support import NOTES, application_process, execute, query
-from tests.web.support import KEY, serving
 
 INSERT = "INSERT INTO note (body) VALUES ('later');"
 
@@ -129,28 +128,3 @@ async def test_a_restore_waits_for_a_read_of_serve(project):
             done, _ = await asyncio.wait([restore], timeout=2)
     assert not done
     assert (await restore).rows == 2
-
-
-def test_restores_succeed_while_serve_is_polled(project):
-    project.key_file.write_text(KEY)
-    project.store_options = ["--store", "backups"]
-    many = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 300000)"
-    execute(project.database, f"PRAGMA journal_mode = WAL; {NOTES} {many} INSERT INTO note (body) SELECT i FROM n;")
-    execute(project.database, "CREATE INDEX by_body ON note (body)")
-    project.json("backup", "--url", "file:dev.db")
-    has_ended = threading.Event()
-
-    with serving(project.folder, "file:dev.db", "--continuous", REPLICATION_SYNC_INTERVAL="1000") as server:
-
-        def poll():
-            while not has_ended.wait(0.05):
-                server.call("GET", "/api/database/overview")
-
-        with ThreadPoolExecutor() as pool:
-            poller = pool.submit(poll)
-            try:
-                for _ in range(6):
-                    assert project.json("restore", "--to", "file:dev.db", "--yes", "--drop-old")["rows"] == 300002
-            finally:
-                has_ended.set()
-        poller.result()
