@@ -24,7 +24,7 @@ Schema = dict[str, Any]
 _TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", dict: "object", type(None): "null"}
 _ERRORS = {
     400: "The request is invalid or ambiguous, or does not apply to this engine.",
-    401: "The token is missing, or Kubernetes rejected it.",
+    401: "The token is missing, or was rejected.",
     403: "The caller lacks the required permission.",
     404: "The cluster or the named object does not exist.",
     409: "The target exists, another operation is running, or the instance is in the wrong state.",
@@ -137,7 +137,8 @@ def document() -> Schema:
             "title": "Matriarch",
             "version": "v1alpha1",
             "description": "Monitor, back up, restore and switch over database clusters. Kubernetes authenticates,"
-            " authorizes and audits every request. `matriarch serve` needs no token. See docs/diagnose/dashboard.md.",
+            " authorizes and audits every request. `matriarch serve` takes the token of --token-file, and needs none"
+            " for health, backups, restores, migrations and replication. See docs/diagnose/dashboard.md.",
         },
         "security": [{"token": []}],
         "paths": paths,

@@ -16,7 +16,7 @@ from dev.machine.ports import free_port
 
 @contextmanager
 def serve_dashboard(folder: Path, url: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[bytes]]]:
-    """Run `matriarch serve`, and yield its address and its process."""
+    """Run `matriarch serve`, and yield the link that `matriarch dashboard` prints for it, and its process."""
     port = free_port("127.0.0.1")
     log = folder / "serve.log"
     command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--url", url, "--port", str(port)]
@@ -26,7 +26,10 @@ def serve_dashboard(folder: Path, url: str, *options: str) -> Iterator[tuple[str
         process = subprocess.Popen(command, cwd=folder, env=environment, stdout=output, stderr=output)
     try:
         wait("matriarch serve", lambda: f":{port}/" in log.read_text(), timeout=60, show=log.read_text)
-        yield f"http://127.0.0.1:{port}", process
+        command = [sys.executable, "-m", "matriarch.cli.main", "dashboard", "--url", url, "--no-browser"]
+        link = subprocess.check_output(command, cwd=folder, env=environment, text=True, timeout=120).strip()
+        assert link.startswith(f"http://localhost:{port}/")
+        yield link, process
     finally:
         process.terminate()
         process.wait(30)

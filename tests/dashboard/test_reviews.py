@@ -63,9 +63,9 @@ async def test_serve_shows_the_last_run_of_the_command_and_audits_the_database(b
     url = f"postgresql://postgres@127.0.0.1:{postgres.port}/postgres?sslmode=disable"
     await postgres.execute("CREATE ROLE reporting LOGIN SUPERUSER", "postgres", "postgres")
     environment = {"XDG_STATE_HOME": str(tmp_path)}
-    with serve_dashboard(tmp_path, url) as (address, _):
-        async with open_tab(browser, address) as tab:
-            await tab.page.goto(address)
+    with serve_dashboard(tmp_path, url) as (link, _):
+        async with open_tab(browser, link) as tab:
+            await tab.page.goto(link)
             await tab.open("reviews")
             await expect(tab.page.locator(".empty")).to_contain_text("matriarch maintain")
             await check_layout(tab, "reviews-serve-empty")

@@ -19,6 +19,7 @@ from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres
 from tests.sqlite.support import NOTES, execute
 from tests.sqlite.support import query as read_column
+from tests.web.support import TOKEN, token_option
 
 TABLE = '"' + MARKUP.replace('"', '""') + '"'
 
@@ -37,11 +38,11 @@ async def test_from_a_slow_database_to_the_fix_by_keyboard(
         for owner in range(30):
             await database.fetch(query, owner)
 
-    with serve_dashboard(tmp_path, url, "--allow-restore") as (address, _):
-        async with open_tab(browser, address) as tab:
+    with serve_dashboard(tmp_path, url, "--allow-restore") as (link, _):
+        async with open_tab(browser, link) as tab:
             page = tab.page
             keyboard = tab.page.keyboard
-            await page.goto(address)  # without a sign-in, straight to the only database
+            await page.goto(link)  # straight to the only database
             await tab.tab_to(tab.card("Findings").get_by_role("link", name="Missing index"))
             await keyboard.press("Enter")
             finding = page.locator("details[open]")
@@ -90,16 +91,16 @@ async def test_running_statements_tables_and_skipped_checks(
         f"CREATE TABLE {TABLE} (id int PRIMARY KEY, token text); CREATE TABLE free (a int)", "postgres"
     )
     url = f"postgresql://app@127.0.0.1:{postgres.port}/postgres?sslmode=disable"
-    with serve_dashboard(tmp_path, url, "--allow-cancel") as (address, _):
+    with serve_dashboard(tmp_path, url, "--allow-cancel") as (link, _):
         async with (
-            open_tab(browser, address) as tab,
+            open_tab(browser, link) as tab,
             postgres.session("postgres", "postgres"),  # hidden from the role app
             postgres.session("postgres") as client,
             postgres.session("postgres") as blocker,
         ):
             await blocker.execute(f"BEGIN; LOCK {TABLE}")
             update = asyncio.create_task(client.execute(f"UPDATE {TABLE} SET token = 'hunter2'"))
-            await tab.page.goto(address)
+            await tab.page.goto(link)
             await tab.open("activity")
             row = tab.page.get_by_role("row").filter(has_text="Lock:relation")
             await expect(row).to_contain_text(str(blocker.get_server_pid()))
@@ -139,9 +140,9 @@ async def test_running_statements_tables_and_skipped_checks(
 async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "notes.db")) as database:
         database.executescript("CREATE TABLE notes (text); INSERT INTO notes VALUES ('kept')")
-    with serve_dashboard(tmp_path, f"file:{tmp_path}/notes.db", "--allow-restore") as (address, process):
-        async with open_tab(browser, address) as tab:
-            await tab.page.goto(address)
+    with serve_dashboard(tmp_path, f"file:{tmp_path}/notes.db", "--allow-restore") as (link, process):
+        async with open_tab(browser, link) as tab:
+            await tab.page.goto(link)
             await expect(tab.page.locator(".page-header")).to_contain_text("SQLite")
             for name in ("activity", "queries", "migrations"):
                 await tab.open(name)
@@ -182,10 +183,10 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
 async def test_one_database_shows_how_to_restore_and_nothing_of_a_cluster(browser: Browser, tmp_path: Path) -> None:
     file = tmp_path / "notes.db"
     execute(file, NOTES)
-    with serve_dashboard(tmp_path, f"file:{file}") as (address, _):
-        async with open_tab(browser, address) as tab:
+    with serve_dashboard(tmp_path, f"file:{file}") as (link, _):
+        async with open_tab(browser, link) as tab:
             main = tab.page.locator("main")
-            await tab.page.goto(address)
+            await tab.page.goto(link)
             await expect(main).to_contain_text("only on this machine")
             await expect(main).to_contain_text("backups are healthy")
             await expect(main).not_to_contain_text(re.compile("Topology|Conditions|primary"))
@@ -207,3 +208,25 @@ async def test_one_database_shows_how_to_restore_and_nothing_of_a_cluster(browse
     )
     assert await asyncio.wait_for(restore.wait(), 120) == 0
     assert read_column(file, "SELECT count(*) FROM note") == [2]
+
+
+@pytest.mark.parametrize("has_token", [False, True])
+async def test_the_address_alone_shows_no_data(browser: Browser, tmp_path: Path, has_token: bool) -> None:
+    execute(tmp_path / "notes.db", NOTES)
+    options = token_option(tmp_path) if has_token else []
+    with serve_dashboard(tmp_path, f"file:{tmp_path}/notes.db", *options) as (link, _):
+        async with open_tab(browser, link.partition("/#")[0]) as tab:
+            await tab.page.goto(tab.url)
+            await expect(tab.page.locator("main code")).to_have_text("matriarch dashboard")
+            await expect(tab.page.get_by_label("Token")).to_have_count(int(has_token))
+            await tab.audit(f"serve-sign-in-{has_token}")
+            if has_token:
+                await tab.page.get_by_label("Token").fill("wrong")
+                await tab.page.keyboard.press("Enter")
+                await expect(tab.page.get_by_role("alert")).to_be_visible()
+                await tab.sign_in(TOKEN)
+            else:
+                await tab.page.goto(link)
+            await tab.page.reload()
+            await expect(tab.page.locator(".page-header")).to_contain_text("SQLite")
+            assert "key=" not in tab.page.url

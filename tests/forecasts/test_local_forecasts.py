@@ -42,9 +42,9 @@ def test_the_command(url, tmp_path):
 
 
 async def test_the_dashboard(browser, url, tmp_path):
-    with serve_dashboard(tmp_path, url) as (address, _):
-        async with open_tab(browser, address) as tab:
-            await tab.page.goto(address)
+    with serve_dashboard(tmp_path, url) as (link, _):
+        async with open_tab(browser, link) as tab:
+            await tab.page.goto(link)
             await tab.open("Forecasts")
             await expect(tab.card("Disk")).to_contain_text("Back-tested error")
             await expect(tab.card("Sequence").locator(".chart-limit")).to_have_count(1)

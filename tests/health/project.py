@@ -19,7 +19,7 @@ from matriarch.cli.main import build_app
 from tests.health.surfaces import Surfaces
 from tests.sqlite.support import execute, query
 from tests.unit.cli.project.support import KEY, json_output, run
-from tests.web.support import Server
+from tests.web.support import TOKEN, Server, token_option
 
 ROWS_PER_WRITE = 400
 
@@ -95,6 +95,7 @@ class Project:
         """Run `matriarch serve` in the project."""
         server = Server(free_port("127.0.0.1"), Path("serve.log").absolute())
         command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--port", str(server.port)]
+        command += token_option(Path())
         environment = os.environ | {"PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(Path.cwd())}
         with server.log.open("w") as log:
             process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
@@ -116,7 +117,7 @@ class Project:
                 return server.call("GET", f"/api/database/{route}")
 
             get("backup?action=health")  # The other routes do not wait for a slow first reading.
-            yield Surfaces(run_any, get, f"http://127.0.0.1:{server.port}/#/")
+            yield Surfaces(run_any, get, f"http://127.0.0.1:{server.port}/#/", TOKEN)
 
 
 def run_any(*arguments):

@@ -102,10 +102,14 @@ def test_it_serves_on_another_port_until_ctrl_c(start: Start) -> None:
         with contextlib.suppress(OSError):  # It is busy already.
             stack.enter_context(socket.create_server(("127.0.0.1", tour.PORT)))
         demo = start()
-        port = int(read_until(demo, r"(?<=Open http://localhost:)\d+"))
-    assert port != tour.PORT
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/api/database/backup?action=list", timeout=60) as response:
+        origin, _, key = read_until(demo, r"http://localhost:\d+/#/\?key=\S+").partition("/#/?key=")
+        read_until(demo, "Open that link")
+    assert not origin.endswith(f":{tour.PORT}")
+    with urllib.request.urlopen(f"{origin}/api/database/backup?action=list", timeout=60) as response:
         assert json.load(response)["total"] == 2
+    request = urllib.request.Request(f"{origin}/api/session", headers={"Authorization": f"Bearer {key}"})
+    with urllib.request.urlopen(request, timeout=60) as response:
+        assert json.load(response)["mode"] == "local"
     os.killpg(demo.pid, signal.SIGINT)
     assert "Traceback" not in demo.communicate(timeout=60)[0]
     assert demo.returncode == 0

@@ -45,6 +45,11 @@ def test_three_stores_at_once_and_a_restore_after_losing_the_disk(database, tmp_
 def test_the_systemd_unit(tmp_path):
     Path("matriarch.env").touch()
     run("serve", "--systemd", "--notify-url", "http://127.0.0.1/secret", code=2)
+    assert "[BadValue]" in run("serve", "--systemd", "--token-file", "my $token", code=1).stderr
+    Path("my $token").write_text("secret-token\n")
+    with_token = run("serve", "--systemd", "--token-file", "my $token").stdout
+    assert f' --token-file "{tmp_path}/my $$token"\n' in with_token
+    assert "secret-token" not in with_token
     unit = run("serve", "--systemd", "--allow-restore").stdout
     assert f"WorkingDirectory={tmp_path}\n" in unit
     assert " --allow-restore\n" in unit

@@ -21,6 +21,7 @@ from dev.machine.ports import free_port
 from matriarch.web.routes import BACKUPS, ROUTES
 
 KEY = "5f" * 16 + "0123456789abcdef" * 2
+TOKEN = "token-of-the-tests"
 # A plain `pip install .` has none of the operator's dependencies.
 _MAIN = """
 import sys
@@ -30,13 +31,24 @@ main()
 """
 
 
+def token_option(folder: Path) -> list[str]:
+    """Save TOKEN in `folder`, and return the option that gives it to `serve`."""
+    file = folder.absolute() / "serve.token"
+    file.touch(mode=0o600)
+    file.write_text(f"{TOKEN}\n")
+    return ["--token-file", str(file)]
+
+
 @dataclass(frozen=True)
 class Server:
     port: int
     log: Path
+    token: str | None = TOKEN
 
     def request(self, method: str, path: str, body: object = None, **headers: str) -> http.client.HTTPResponse:
         all_headers = {"Content-Type": "application/json"} | {name.replace("_", "-"): v for name, v in headers.items()}
+        if self.token is not None:
+            all_headers["Authorization"] = f"Bearer {self.token}"
         with closing(http.client.HTTPConnection("localhost", self.port, timeout=60)) as connection:
             connection.request(
                 method, path, None if body is None else json.dumps(body), all_headers | {"Connection": "close"}
@@ -80,8 +92,10 @@ def serve_arguments(folder: Path, *options: str, **variables: str) -> dict[str, 
 
 
 @contextmanager
-def serving(folder: Path, url: str, *options: str, **variables: str) -> Iterator[Server]:
-    server = Server(free_port("127.0.0.1"), folder / "serve.log")
+def serving(folder: Path, url: str, *options: str, has_token: bool = True, **variables: str) -> Iterator[Server]:
+    server = Server(free_port("127.0.0.1"), folder / "serve.log", TOKEN if has_token else None)
+    if has_token:
+        options = (*token_option(folder), *options)
     with server.log.open("w") as log:
         arguments = serve_arguments(folder, "--url", url, "--port", str(server.port), *options, **variables)
         process = subprocess.Popen(**arguments, stdout=log, stderr=log)

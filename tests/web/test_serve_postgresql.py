@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+from dataclasses import replace
 from pathlib import Path
 
 from dev.clients.kubectl import wait
-from matriarch.web.routes import BACKUPS, REPLICATION
+from matriarch.web.routes import BACKUPS, OPEN_ON_LOOPBACK, REPLICATION
 from tests.postgres.backup.bed import Postgres
 from tests.postgres.backup.conftest import short_folder, target, target_server, tools
 from tests.postgres.conftest import pg_rootfs
-from tests.web.support import serving
+from tests.web.support import serve_arguments, serving
 
 __all__ = ["pg_rootfs", "short_folder", "target", "target_server", "tools"]
 
@@ -53,3 +56,20 @@ def test_replicas_are_reported_also_to_an_ordinary_role(target: Postgres, short_
                 assert server.get(f"{REPLICATION}/health")["readyReplicas"] == 1
     finally:
         replica.stop()
+
+
+def test_the_open_routes_do_not_name_a_guessable_password(target: Postgres, tmp_path: Path) -> None:
+    target.sql("CREATE ROLE admin2 LOGIN SUPERUSER PASSWORD 'admin2'")
+    try:
+        with serving(tmp_path, target.url()) as server:
+            maintain = ["maintain", "--url", target.url(), "--task", "security-audit"]
+            arguments = serve_arguments(tmp_path) | {"args": [sys.executable, "-m", "matriarch.cli.main", *maintain]}
+            subprocess.run(**arguments, check=False, timeout=120)
+            stranger = replace(server, token=None)
+            for path in ("/api/database/audit", "/api/database/maintenance"):
+                assert "admin2" in str(server.get(path))
+                assert stranger.refusal("GET", path) == (401, "TokenRequired")
+            for path in (*OPEN_ON_LOOPBACK, f"{BACKUPS}?action=health"):
+                assert "admin2" not in str(stranger.call("GET", path))
+    finally:
+        target.sql("DROP ROLE admin2")

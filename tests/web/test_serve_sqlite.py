@@ -19,7 +19,7 @@ from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.web.routes import ACTIVITY, BACKUPS, MIGRATIONS, REPLICATION, ROUTES
 from tests.sqlite.support import NOTES, application_process, execute, query
-from tests.web.support import KEY, Server, fuzz_api, serve_arguments, serving
+from tests.web.support import KEY, TOKEN, Server, fuzz_api, serve_arguments, serving
 
 URL = "file:./dev.db"
 CREATE = {"action": "create"}
@@ -140,6 +140,13 @@ def test_the_state_of_the_database_is_reported(server: Server) -> None:
     assert not server.get("/api/database/permissions")["restore"]
 
 
+def test_plain_sql_migrations_are_reported(tmp_path: Path, database: Path) -> None:
+    (tmp_path / "sql").mkdir()
+    (tmp_path / "sql/001_tags.sql").write_text("CREATE TABLE tag (id INTEGER PRIMARY KEY);")
+    with serving(tmp_path, URL, "--migrations", "sql", "--tool", "sql", has_token=False) as server:
+        assert server.get(MIGRATIONS)["migrations"][0]["pending"] == ["001_tags"]
+
+
 @pytest.mark.parametrize(
     ("method", "path", "body", "headers", "expected"),
     [
@@ -201,4 +208,4 @@ def test_a_bad_start_is_explained(server: Server, tmp_path: Path, options: Any, 
 
 
 def test_schemathesis_finds_no_fault(server: Server) -> None:
-    fuzz_api(f"http://127.0.0.1:{server.port}")
+    fuzz_api(f"http://127.0.0.1:{server.port}", "--header", f"Authorization: Bearer {TOKEN}")

@@ -28,7 +28,7 @@ _dumps = partial(json.dumps, default=to_document)
 
 
 class Unauthorized(MatriarchError):  # noqa: N818 - named after the outcome
-    """The request has no bearer token, or not the key of `matriarch dashboard`."""
+    """The request has no bearer token, or not one that `matriarch serve` or `matriarch dashboard` accepts."""
 
     def __init__(self, message: str, *, reason: str = "Unauthorized") -> None:
         super().__init__(message)

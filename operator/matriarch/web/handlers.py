@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from aiohttp import web
@@ -15,6 +15,8 @@ from matriarch.web.errors import json_response
 from matriarch.web.routes import Route
 
 WAITS_FOR_RESTORES = web.AppKey("waits_for_restores", bool)
+IS_ANONYMOUS = web.RequestKey("is_anonymous", bool)
+"""Set by a server that admits the caller without a key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +28,7 @@ class Call:
     idempotency_key: str | None
     wait: float | None  # seconds, from the Prefer header
     waits_for_restores: bool  # the server's default
+    is_anonymous: bool
 
     @property
     def selection(self) -> Selection:
@@ -41,7 +44,14 @@ async def read_call(route: Route, request: web.Request) -> Call:
     query = requests.parse_query(request.query, route.query)
     path = requests.parse_query(request.match_info, route.path_parameters)
     wait = waiting.preferred_wait(",".join(request.headers.getall("Prefer", ())))
-    return Call(query | path, body, request.headers.get("Idempotency-Key"), wait, request.app[WAITS_FOR_RESTORES])
+    return Call(
+        parameters=query | path,
+        body=body,
+        idempotency_key=request.headers.get("Idempotency-Key"),
+        wait=wait,
+        waits_for_restores=request.app[WAITS_FOR_RESTORES],
+        is_anonymous=request.get(IS_ANONYMOUS, False),
+    )
 
 
 def _selection(fields: Mapping[str, Any]) -> Selection:
@@ -58,6 +68,7 @@ def _health_response(body: Mapping[str, Any]) -> web.Response:
 
 async def start_backup_or_restore(backend: Backend, call: Call) -> web.Response:
     request = requests.parse_request(call.body, call.parameters, call.idempotency_key)
+    request = replace(request, is_anonymous=call.is_anonymous)
     started = await backend.submit(_selection(request.given), request)
     is_restore = request.kind == "Restore"
     # A script that did not choose to poll may take the 202 for the result.

@@ -181,7 +181,7 @@ class Migrations(TypedDict):
 
 
 class Session(TypedDict):
-    mode: Annotated[Literal["kubernetes", "local"], "`local` is `matriarch serve`, which needs no token."]
+    mode: Annotated[Literal["kubernetes", "local"], "`local` is one database outside Kubernetes."]
     user: Annotated[str | None, "The name under which Kubernetes knows the caller."]
     namespace: Annotated[str, "The default namespace of the caller's requests."]
     version: Annotated[str, "The version of Matriarch."]

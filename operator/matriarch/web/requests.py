@@ -100,6 +100,7 @@ class ResourceRequest:
     given: Mapping[str, Any]
     key: str | None = None
     digest: str = field(default="", repr=False)
+    is_anonymous: bool = False  # `matriarch serve` has admitted the caller without a key
 
     @property
     def kind(self) -> str:

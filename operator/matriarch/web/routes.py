@@ -15,6 +15,22 @@ RESTORES = "/api/database/restore"
 MIGRATIONS = "/api/database/migrations/status"
 REPLICATION = "/api/database/replication"
 ACTIVITY = "/api/database/activity"
+OPEN_ON_LOOPBACK = frozenset(
+    {
+        "/api/database/health",
+        BACKUPS,
+        f"{BACKUPS}/{{name}}",
+        f"{RESTORES}/{{name}}",
+        MIGRATIONS,
+        f"{REPLICATION}/status",
+        f"{REPLICATION}/health",
+        f"{REPLICATION}/promote",
+        f"{REPLICATION}/sync",
+        f"{REPLICATION}/operations/{{id}}",
+    }
+)
+"""The paths that `matriarch serve` answers without a key, for applications' scripts and monitors. Any local user can
+call them, so they must not return query text, row values or findings of the audit."""
 MAX_LIMIT = 500
 MAX_HISTORY_SECONDS = 90 * 86_400
 

@@ -23,6 +23,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.credentials import in_memory
 from matriarch.repository.stores.factory import open_store
 from tests.postgres.archive.archivebed import KEY, wait_until
+from tests.web.support import TOKEN, token_option
 
 PATIENCE = 180.0  # seconds; the machine may be busy
 SLOT_TIMEOUT = 15.0
@@ -208,6 +209,7 @@ class Serve:
         self.port = free_port("127.0.0.1")
         self._log = project.folder / f"serve-{self.port}.log"
         command = [sys.executable, "-c", script, "serve", "--continuous", "--port", str(self.port), *arguments]
+        command += token_option(project.folder)
         self._scratch = project.folder / f"scratch-{self.port}"
         self._scratch.mkdir()
         environment = project.environment | {"TMPDIR": str(self._scratch)}
@@ -222,7 +224,8 @@ class Serve:
         eventually(lambda: self.log.count(f" {reason}: ") >= count, f"the event {reason}")
 
     def get(self, path: str):
-        with urlopen(f"http://localhost:{self.port}{path}", timeout=PATIENCE) as response:
+        request = Request(f"http://localhost:{self.port}{path}", headers={"Authorization": f"Bearer {TOKEN}"})
+        with urlopen(request, timeout=PATIENCE) as response:
             return json.load(response)
 
     def post(self, path: str, document: object) -> None:

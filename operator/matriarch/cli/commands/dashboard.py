@@ -25,6 +25,8 @@ def dashboard(
 
     It shows Kubernetes, with the permissions of your kubeconfig, if you give NAME, --namespace or --context, or have
     not run `matriarch init`. It runs on 127.0.0.1 until Ctrl-C. The link has a random key for this run only.
+
+    If your `matriarch serve` runs for the database, it opens that server's dashboard and exits, unless you give --port.
     """
     modes.refuse_url_as_name(name, "--url")
     from matriarch.cli.dashboard import server

@@ -20,8 +20,10 @@ def serve(
 
     It takes a backup at each time of BACKUP_SCHEDULE (default "0 2 * * *" in UTC, or "off"), makes up for a missed or
     failed one, and keeps them for BACKUP_RETENTION_DAYS (default 30). With --continuous, it also stores the changes
-    every REPLICATION_SYNC_INTERVAL milliseconds (default 30000). Without a store, it takes no backups. The server
-    listens only on localhost and asks for no token.
+    every REPLICATION_SYNC_INTERVAL milliseconds (default 30000). Without a store, it takes no backups.
+
+    It listens only on localhost. The routes for backups, health, migrations and replication need no token. For the
+    others, use --token-file. `matriarch dashboard` opens the dashboard.
     """
     if systemd:
         from matriarch.cli.serve.systemd import project_unit
@@ -29,5 +31,7 @@ def serve(
         show(project_unit(options))
         return
     from matriarch.cli.serve import server, settings
+    from matriarch.cli.serve.token_file import read_token
 
-    server.run(settings.read_settings(options), options.port)
+    token = read_token(options.token_file) if options.token_file is not None else None
+    server.run(settings.read_settings(options), options.port, token)

@@ -9,17 +9,15 @@ import threading
 import webbrowser
 from urllib.parse import quote
 
-from aiohttp import web
-
 from matriarch.cli import terminal
 from matriarch.cli.dashboard.backend import kubeconfig_backend
-from matriarch.cli.dashboard.key import LAUNCH_PATH, RunKey
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.serve.access import Access
+from matriarch.cli.serve.discovery import find_serve
 from matriarch.cli.serve.loopback import only_local_callers, serving
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.terminal import note, printable, show
-from matriarch.web.api import application
 from matriarch.web.backend import Backend
 
 
@@ -29,43 +27,46 @@ def run(name: str | None, namespace: str | None, *, port: int, open_browser: boo
         user = (await backend.session())["user"]
         if name is not None:
             await get_cluster(kube, here, name)
-            key = RunKey(f"/clusters/{quote(here)}/{quote(name)}/overview")
+            access = Access(f"/clusters/{quote(here)}/{quote(name)}/overview")
         else:
-            key = RunKey(f"/?namespace={quote(namespace)}" if namespace else "/")
-        await _present(backend, key, f"acts as {user} in Kubernetes", port=port, open_browser=open_browser)
+            access = Access(f"/?namespace={quote(namespace)}" if namespace else "/")
+        await _present(backend, access, f"acts as {user} in Kubernetes", port=port, open_browser=open_browser)
 
     call(work, namespace, interrupted="the dashboard was not started")
 
 
 def run_local(url: str | None, *, port: int, open_browser: bool) -> None:
-    """Show one database as `serve` does, but take no scheduled backups. A missed one is still reported."""
+    """Open the database's `serve`. Without one, show the database as that does, but take no scheduled backups."""
     from matriarch.cli.serve.server import local_backend
     from matriarch.cli.serve.settings import read_settings
 
     settings = read_settings(ServeOptions(url=url))
 
+    if port == 0 and (links := terminal.run(find_serve(settings.url))) is not None:
+        show(links.to_print)
+        sys.stdout.flush()
+        note("This link opens the running `matriarch serve` until that stops. Do not share it.")
+        if open_browser and _has_desktop():
+            webbrowser.open(links.for_browser)
+        return
+
     async def work() -> None:
         async with local_backend(settings) as backend:
-            await _present(backend, RunKey("/"), f"opens {backend.address}", port=port, open_browser=open_browser)
+            await _present(backend, Access(), f"opens {backend.address}", port=port, open_browser=open_browser)
 
     terminal.run(work())
 
 
-async def _present(backend: Backend, key: RunKey, access: str, *, port: int, open_browser: bool) -> None:
-    def backend_for(request: web.Request) -> Backend:
-        key.require(request)
-        return backend
-
-    app = application(backend_for, only_local_callers)
-    app.router.add_get(LAUNCH_PATH, key.launch, allow_head=False)
+async def _present(backend: Backend, access: Access, effect: str, *, port: int, open_browser: bool) -> None:
+    app = access.application(backend, only_local_callers)
     async with serving(app, port) as bound:
         origin = f"http://127.0.0.1:{bound}"
-        show(origin + key.link)
+        show(origin + access.link)
         sys.stdout.flush()
-        note(printable(f"This link {access} until you press Ctrl-C. Do not share it."))
+        note(printable(f"This link {effect} until you press Ctrl-C. Do not share it."))
         if open_browser and _has_desktop():
             # With BROWSER set, the call lasts as long as the browser runs.
-            link = origin + key.new_launch_link()
+            link = origin + access.new_launch_link()
             threading.Thread(target=webbrowser.open, args=(link,), name="browser", daemon=True).start()
         await asyncio.Event().wait()
 

@@ -132,9 +132,8 @@ def serve_dashboard(shell: Shell) -> None:
             with deadline(server):
                 address = next(filter(None, (re.search(r"http://localhost:\d+/", line) for line in output)), None)
             if address is not None:
-                print_line(
-                    f"Open {address[0]} in a browser. Until Ctrl-C, you can repeat the commands above.", indent=3
-                )
+                _run_successfully(shell, f"dashboard --url {_URL} --no-browser")
+                print_line("Open that link in a browser. Until Ctrl-C, you can repeat the commands above.", indent=3)
                 for _ in output:
                     pass
                 break

@@ -212,6 +212,9 @@ class LocalBackend:
             request.kind, request.kept_name or request.new_name(self.name, datetime.now(UTC)), request.digest
         )
         if request.action == "create":
+            operation.is_anonymous = request.is_anonymous
+            if request.is_anonymous and self._earlier_operation(request) is None:
+                await self.repository.require_space_for_anonymous_backup()
             started = self._earlier_operation(request) or self.repository.start_backup(operation, request.given)
             return responses.backup(self.name, started)
         if not self._settings.allow_restore:

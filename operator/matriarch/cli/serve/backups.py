@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
@@ -51,9 +52,12 @@ from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.web.errors import Unauthorized
 
 SCHEDULE = "serve"
-"""The schedule's name in manifests. Retention deletes only backups that carry it."""
+"""The schedule's name in manifests. Retention deletes only backups that carry it, or ANONYMOUS."""
+ANONYMOUS = "serve-anonymous"
+"""Takes the schedule's place in backups that were requested without a key, as any local user can."""
 STORE_TIMEOUT = 20.0  # seconds; one store that hangs must not make a restore from another time out
 PRECONDITIONS_MAX_AGE = 30.0  # seconds; each run queries the catalogs, and tries a write to the store
 
@@ -137,6 +141,23 @@ class Backups:
         except Unavailable as error:
             self.operations.record(f"Backup/{operation.name}", "NotificationFailed", str(error), warning=True)
 
+    async def require_space_for_anonymous_backup(self) -> None:
+        """Raises Unauthorized once such backups take more of a disk than is free, so that they cannot fill it."""
+        # Expired ones do not count: without a schedule, only the next of these backups deletes them.
+        kept_since = datetime.now(UTC) - timedelta(days=min(self._settings.backups.retention_days, 36_500))
+        for store in self.stores:
+            if store.spec.local is None:
+                continue
+            contents = await store.contents_within(STORE_TIMEOUT)
+            bodies = [manifest.body for manifest in contents.manifests if manifest.body.schedule == ANONYMOUS]
+            used = sum(body.stored_size for body in bodies if names.parse_timestamp(body.finished) > kept_since)
+            if used and used > (await asyncio.to_thread(shutil.disk_usage, store.spec.local.path)).free:
+                raise Unauthorized(
+                    f"Backups that were requested without a token take {size(used)} in {store.address}, which is more "
+                    "than is still free there. Send the token of `serve --token-file`, or delete some of them.",
+                    reason="TooManyAnonymousBackups",
+                )
+
     def start_backup(self, operation: Operation, options: Mapping[str, Any], only: Sequence[str] = ()) -> Operation:
         """Back up to every store, or to those whose address is in `only`.
 
@@ -151,7 +172,7 @@ class Backups:
         common = BackupTask(
             compression=policy.compress,
             encryption=policy.encrypt,
-            schedule=SCHEDULE if operation.is_scheduled else None,
+            schedule=_schedule_of(operation),
         )
         task = self._database.backup_task(common, options)
         if policy.lacks_key:
@@ -196,11 +217,17 @@ class Backups:
         if store.spec.local is not None:
             record_used_directory(store.spec.local.path)
         store.contents.invalidate()
-        emptying = (await store.contents_within(STORE_TIMEOUT)).emptying
-        operation.emptied = operation.emptied or describe_problem(emptying, datetime.now(UTC))
+        contents = await store.contents_within(STORE_TIMEOUT)
+        operation.emptied = operation.emptied or describe_problem(contents.emptying, datetime.now(UTC))
         if operation.is_scheduled:
-            await self._apply_retention(transfer)
-        return " ".join([f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings])
+            await self._apply_retention(transfer, SCHEDULE)
+        if task.schedule and any(manifest.body.schedule == ANONYMOUS for manifest in contents.manifests):
+            await self._apply_retention(transfer, ANONYMOUS)
+        messages = [f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings]
+        if operation.is_anonymous:
+            days = counted(self._settings.backups.retention_days, "day")
+            messages.append(f"It was requested without a token, so it expires after {days}.")
+        return " ".join(messages)
 
     async def start_restore(
         self, operation: Operation, options: Mapping[str, Any], stored: Sequence[tuple[StoreReader, StoredBackup]]
@@ -274,11 +301,11 @@ class Backups:
     def _transfer(self, operation: Operation, store: Store) -> Transfer:
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
 
-    async def _apply_retention(self, transfer: Transfer) -> None:
-        """Delete expired scheduled backups. A failure becomes an event, because the backup itself succeeded."""
-        rules = Retention(days=self._settings.backups.retention_days, schedule=SCHEDULE)
+    async def _apply_retention(self, transfer: Transfer, schedule: str) -> None:
+        """Delete the schedule's expired backups. A failure becomes an event, because the backup itself succeeded."""
+        rules = Retention(days=self._settings.backups.retention_days, schedule=schedule)
         keys = transfer.keys if self._settings.backups.encrypt else ()  # with a key, unencrypted backups do not count
-        subject = f"BackupSchedule/{SCHEDULE}"
+        subject = f"BackupSchedule/{schedule}"
 
         def retain() -> expire.Expired:
             store = transfer.store
@@ -299,6 +326,12 @@ class Backups:
             self.operations.record(
                 subject, "BackupsExpired", f"Deleted {counted(len(result.deleted), 'expired backup')}."
             )
+
+
+def _schedule_of(operation: Operation) -> str | None:
+    if operation.is_scheduled:
+        return SCHEDULE
+    return ANONYMOUS if operation.is_anonymous else None
 
 
 def _later_writes(contents: StoreContents, restored: Manifest) -> list[str]:

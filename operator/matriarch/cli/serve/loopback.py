@@ -1,4 +1,4 @@
-"""Serve only this machine, and keep web pages of other sites away, because the local server has no authentication.
+"""Serve only this machine, and keep web pages of other sites away, because some routes of `serve` need no key.
 
 A page can make the browser call localhost. Through DNS rebinding such a request has a foreign Host, and otherwise a
 foreign Origin. A form cannot send application/json, and a script needs a CORS preflight for it, which always fails.

@@ -30,6 +30,7 @@ class Operation:
     target: str | None = None  # the name of a restored copy
     manifest: Manifest | None = None  # the backup that was made, or that is being restored
     is_scheduled: bool = False
+    is_anonymous: bool = False  # requested without a key
     pending_stores: list[str] = field(default_factory=list)  # addresses of the stores that still lack this backup
     emptied: str | None = None  # the message, if this is a backup of a database that was recently emptied
     state: str = "Running"

@@ -23,6 +23,10 @@ class ServeOptions:
     url: ProjectUrl = None
     store: Store = None
     port: Port = 3001
+    token_file: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="File with a bearer token that opens the dashboard and the whole REST API."),
+    ] = None
     continuous: Annotated[
         bool,
         typer.Option(
@@ -33,7 +37,7 @@ class ServeOptions:
         bool, typer.Option("--allow-restore", help="Let every program on this machine restore backups.")
     ] = False
     allow_cancel: Annotated[
-        bool, typer.Option("--allow-cancel", help="Let every program on this machine cancel running statements.")
+        bool, typer.Option("--allow-cancel", help="Let callers with the key or the token cancel running statements.")
     ] = False
     notify_url: Annotated[
         str | None, typer.Option(help="POST the result of each backup to this URL. Defaults to BACKUP_NOTIFY_URL.")

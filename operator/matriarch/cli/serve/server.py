@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from matriarch.cli import terminal
+from matriarch.cli.serve.access import Access
 from matriarch.cli.serve.backend import LocalBackend
 from matriarch.cli.serve.database import Database
+from matriarch.cli.serve.discovery import Announcement
 from matriarch.cli.serve.loopback import only_local_callers, serving
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.schedule import run_schedule
 from matriarch.cli.serve.settings import NO_KEY, Settings, read_settings
+from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.context import create_directory
 from matriarch.cli.standalone.insights import history_path, open_source
@@ -23,25 +27,28 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.plural import counted
 from matriarch.insights.source import Source
 from matriarch.reports.health import Assessment
-from matriarch.web.api import application
+from matriarch.web.routes import OPEN_ON_LOOPBACK
 
 SAMPLE_SECONDS = 10.0
 
 log = logging.getLogger(__name__)
 
 
-def run(settings: Settings, port: int) -> None:
+def run(settings: Settings, port: int, token: str | None) -> None:
     """Serve until Ctrl-C or SIGTERM, which cancels a running backup or restore."""
-    terminal.run(_serve(settings, port))
+    terminal.run(_serve(settings, port, token))
 
 
-async def _serve(settings: Settings, port: int) -> None:
+async def _serve(settings: Settings, port: int, token: str | None) -> None:
     for spec in settings.stores:
         create_directory(spec)
     async with local_backend(settings) as backend:
-        app = application(lambda _: backend, only_local_callers, waits_for_restores=True)
+        access = Access(token=token, open_paths=OPEN_ON_LOOPBACK)
+        app = access.application(backend, only_local_callers, waits_for_restores=True)
+        announcement = Announcement(app, access)
         async with serving(app, port) as bound, backend.continuous.running():
-            _announce(settings, backend, bound)
+            announcement.save(settings.url, bound)
+            _announce(settings, backend, bound, access)
             await run_schedule(backend.repository, settings.backups, backend.name)
             await asyncio.Event().wait()
 
@@ -81,7 +88,7 @@ def _open_database(settings: Settings) -> Database:
     return PostgresDatabase(Server.from_url(url), settings.databases, is_project=settings.is_project)
 
 
-def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:
+def _announce(settings: Settings, backend: LocalBackend, port: int, access: Access) -> None:
     policy = settings.backups
     store = " and ".join(each.address for each in backend.repository.stores)
     if not store:
@@ -93,6 +100,12 @@ def _announce(settings: Settings, backend: LocalBackend, port: int) -> None:
     if policy.continuous and not policy.lacks_key:
         note("storing changes continuously")
     note(printable(f"serving {backend.address} at http://localhost:{port}/ (stop with Ctrl-C)"))
+    if sys.stderr.isatty():  # Other users may be able to read a journal or a log file.
+        note(f"the dashboard is at http://localhost:{port}{access.link} (do not share this link)")
+    elif settings.is_project and Project.find().is_initialized:
+        note("to open the dashboard, run `matriarch dashboard` in the project")
+    else:
+        note("to open the dashboard, run `matriarch dashboard --url URL` with this database's URL")
 
 
 async def _sample_forever(backend: LocalBackend, source: Source) -> None:

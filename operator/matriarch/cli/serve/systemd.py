@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 from matriarch.cli.serve.options import ServeOptions
+from matriarch.cli.serve.token_file import read_token
 from matriarch.cli.settings.project import PROJECT_FILE, Project
 from matriarch.cli.terminal import usage, warn
 
@@ -18,6 +19,7 @@ def project_unit(options: ServeOptions) -> str:
     project = Project.find()
     public = ServeOptions(
         port=options.port,
+        token_file=options.token_file,
         continuous=options.continuous,
         allow_restore=options.allow_restore,
         allow_cancel=options.allow_cancel,
@@ -25,13 +27,16 @@ def project_unit(options: ServeOptions) -> str:
     if not project.is_initialized or options != public:
         usage(
             f"The service takes its settings from {PROJECT_FILE}. Run `matriarch init` first, and combine --systemd "
-            "only with --port, --continuous, --allow-restore and --allow-cancel."
+            "only with --port, --token-file, --continuous, --allow-restore and --allow-cancel."
         )
     if exported := sorted(name for name in os.environ if name.startswith(("BACKUP_", "DATABASE_URL", "AWS_ACCESS"))):
         warn(f"The service does not get your exported {', '.join(exported)}. See docs/local/settings.md.")
     flags = " --allow-restore" * options.allow_restore + " --allow-cancel" * options.allow_cancel
     if options.continuous:
         flags += " --continuous"
+    if options.token_file is not None:
+        read_token(options.token_file)  # The service would fail to start.
+        flags += f" --token-file {_quote(str(options.token_file.absolute())).replace('$', '$$')}"
     values = {
         "User": getpass.getuser(),
         "WorkingDirectory": str(project.root),

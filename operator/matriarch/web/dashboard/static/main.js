@@ -38,7 +38,7 @@ function draw() {
 function view(route, session) {
   if (session.data) return shell(route, session.data);
   if (session.error?.reason === "KeyRequired") return linkPage();
-  if (session.error?.status === 401) return signInPage();
+  if (session.error?.status === 401) return signInPage({ isLocal: session.error.reason === "TokenRequired" });
   return h("main", { key: "connecting" }, h("h1.visually-hidden", "Matriarch"), withData(session, "the dashboard"));
 }
 

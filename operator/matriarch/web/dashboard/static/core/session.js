@@ -25,7 +25,7 @@ function stored(storageName, key) {
 export const token = stored("sessionStorage", "matriarch.token");
 export const theme = stored("localStorage", "matriarch.theme");
 
-/** Move the key of `matriarch dashboard` from the link to the storage, and return whether there was one. */
+/** Move the key of `matriarch dashboard` or `serve` from the link to the storage, and return whether there was one. */
 export function takeKeyFromLink() {
   const { key } = currentRoute().params;
   if (!key) return false;
