@@ -39,7 +39,6 @@ spec:
                 - copy
                 - --to=postgresql://app@staging-rw/app?sslmode=verify-full&sslrootcert=/etc/refresh/staging-ca.crt
                 - --scrub=/etc/refresh/scrub.sql
-                - --strict-scrub
               env: # Passwords stay out of the arguments, which a node's process list shows.
                 - name: SOURCE_URL
                   valueFrom: {secretKeyRef: {name: orders-app, key: uri}}

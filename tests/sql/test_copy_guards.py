@@ -82,7 +82,7 @@ def test_values_behind_disabled_triggers_fail_the_copy(source, target, secret, s
     assert files_containing(target, secret) == []
 
 
-def test_addresses_in_skipped_rows_and_from_a_log_fail_a_strict_scrub(source, target, secret, scrub):
+def test_addresses_in_skipped_rows_and_from_a_log_fail_the_copy(source, target, secret, scrub):
     source.sql("""
         CREATE TABLE member AS SELECT id, id || '@real.example' AS email, CASE WHEN id < 20 THEN 'coach' END AS role
             FROM generate_series(1, 200) id;
@@ -91,26 +91,28 @@ def test_addresses_in_skipped_rows_and_from_a_log_fail_a_strict_scrub(source, ta
         CREATE TABLE sent_mail AS TABLE login_history""")
     script = "UPDATE member SET email = id || '@example.com' WHERE role <> 'admin'; TRUNCATE login_history"
     with pytest.raises(CommandError, match=r"member\.email \(181\), sent_mail\.email \(50\).*VerificationFailed"):
-        scrub(script, "--strict-scrub")
+        scrub(script)
 
-    result = scrub(script)
+    result = scrub(script, "--allow-remaining=member.email", "--allow-remaining=sent_mail.email")
     assert result["scrub_check"]["unchanged"] == [{"column": "member.email", "unchanged": 181, "sampled": 200}]
     assert result["scrub_check"]["repeated_in"] == ["sent_mail.email"]
-    assert all(column in str(result["warnings"]) for column in ("member.email", "sent_mail.email"))
 
 
 def test_duplicates_are_found_in_every_form(source, target, secret, scrub):
     source.sql(DUPLICATES.replace("SECRET", secret))
     script = "UPDATE person SET email = 'user@example.com', name = '', details = '{}', ip = NULL WHERE id = 1"
-    with pytest.raises(CommandError, match="VerificationFailed"):
-        scrub(script, "--strict-scrub")
-    assert files_containing(target, secret) == []
-
-    result = scrub(script)
     forms = ("bytes", "digits", "document", "list", "request", "sentence", "words")
     columns = [*(f"Odd {{0}}.{form}" for form in forms), "mail.sent.recipient", "recipients.recipient"]
+    allowed = [f"--allow-remaining={column}" for column in columns]
+    with pytest.raises(CommandError, match="VerificationFailed"):
+        scrub(script)
+    assert files_containing(target, secret) == []
+    with pytest.raises(CommandError, match=r"recipients\.recipient.*VerificationFailed"):  # It is filled last.
+        scrub(script, *allowed[:-1])
+    assert target.sql("SELECT datname FROM pg_database WHERE datname = 'staging'", "postgres", "postgres") == []
+
+    result = scrub(script, *allowed)
     assert result["scrub_check"]["remaining_in"] == columns
-    assert all(column in str(result["warnings"]) for column in columns)
     assert secret not in str(result) + (target.folder / "log").read_text()
 
 

@@ -59,8 +59,12 @@ def test_value_is_found_in_other_text(field, text, is_found):
         ("", DUPLICATE + SCRUB, ["mail.email"]),
         (DUPLICATE, "DELETE FROM person", ["mail.email"]),
         (DUPLICATE, "ALTER TABLE person DROP email", ["mail.email"]),
-        (DUPLICATE, SCRUB + "UPDATE mail SET email = NULL", ["person.email"]),
         ("", "UPDATE person SET email = email || '.invalid'", ["person.email"]),
+        (
+            DUPLICATE,
+            "UPDATE person SET email = email || '.invalid'; UPDATE mail SET email = email || '.invalid'",
+            ["mail.email", "person.email"],
+        ),
         ("CREATE VIRTUAL TABLE f USING fts5(body); INSERT INTO f SELECT email FROM person", SCRUB, ["f.body"]),
         ("CREATE TABLE raw AS SELECT x'ff' || email AS body FROM person", SCRUB, ["raw.body"]),
         ("UPDATE person SET lookup = 'staff@shop.example'", SCRUB, []),
@@ -69,8 +73,11 @@ def test_value_is_found_in_other_text(field, text, is_found):
         ("CREATE TABLE t (by REFERENCES person); INSERT INTO t VALUES ('key00001')", "UPDATE t SET by = NULL", []),
     ],
 )
-def test_other_duplicates_do_not_fail_the_copy(schema, script, remaining):
-    assert list(check(PEOPLE + schema, script).remaining_in) == remaining
+def test_duplicate_fails_the_copy_unless_its_column_is_allowed(schema, script, remaining):
+    assert list(check(PEOPLE + schema, script, allowed_columns=remaining).remaining_in) == remaining
+    for column in remaining:
+        with pytest.raises(Refused, match=column):
+            check(PEOPLE + schema, script, allowed_columns=set(remaining) - {column})
 
 
 @pytest.mark.parametrize("encoding", ["UTF-8", "UTF-16be"])
@@ -97,7 +104,7 @@ def test_sample_is_bounded_and_covers_sparse_columns(rows):
         CREATE TABLE kept AS SELECT email FROM person WHERE id % 2 = 1;
         CREATE TABLE call AS SELECT '555-010-9999' AS number;
     """
-    result = check(schema, "DELETE FROM person WHERE id % 2 = 0")
+    result = check(schema, "DELETE FROM person WHERE id % 2 = 0", allowed_columns=["call.number"])
     assert result.remaining_in == ("call.number",)
     assert 450 < result.sampled_values < 550
 
@@ -115,14 +122,14 @@ def test_sample_is_bounded_and_covers_sparse_columns(rows):
     ],
 )
 def test_unchanged_values_of_scrubbed_columns_are_counted(script, expected):
-    result = check(PEOPLE + "UPDATE person SET lookup = 'Ann'", script, is_strict=True)
+    result = check(PEOPLE + "UPDATE person SET lookup = 'Ann'", script)
     assert {values.column: (values.unchanged, values.sampled) for values in result.unchanged} == expected
 
 
 @pytest.mark.parametrize(("table", "value"), [("login_history", "email"), ("note", "'Write to ' || email")])
 def test_every_column_with_a_value_of_a_deleted_row_is_named(table, value):
     schema = f"{PEOPLE} {DUPLICATE} CREATE TABLE {table} AS SELECT {value} AS body FROM person"
-    result = check(schema, f"DELETE FROM {table}", is_strict=True)
+    result = check(schema, f"DELETE FROM {table}")
     assert result.repeated_in == ("mail.email", "person.email")
     assert "mail.email" in result.summary()
 
@@ -148,13 +155,12 @@ STAFF = "UPDATE member SET email = 'staff' || id || '@club.test' WHERE role = 'c
         (SENT_MAIL, f"{SCRUB_MEMBERS}; DELETE FROM login_history", "sent_mail.email"),
     ],
 )
-def test_strict_scrub_fails_on_missed_addresses(schema, script, column):
+def test_scrub_fails_on_missed_addresses(schema, script, column):
     with pytest.raises(Refused, match=column) as failure:
-        check(CLUB + schema, script, is_strict=True)
+        check(CLUB + schema, script)
     assert failure.value.reason == "VerificationFailed"
     assert "real.test" not in str(failure.value)
-    assert column in str(check(CLUB + schema, script, is_strict=True, allowed_columns=[column]))
-    assert column in str(check(CLUB + schema, script))
+    assert column in str(check(CLUB + schema, script, allowed_columns=[column]))
 
 
 @pytest.mark.parametrize(
@@ -180,7 +186,63 @@ def test_strict_scrub_fails_on_missed_addresses(schema, script, column):
         ),
     ],
 )
-def test_strict_scrub_accepts_values_that_are_meant_to_stay(schema, script):
-    result = check(CLUB + schema, script, is_strict=True)
+def test_scrub_accepts_values_that_are_meant_to_stay(schema, script):
+    result = check(CLUB + schema, script)
     assert result.remaining_in == ()
     assert result.unchanged or result.repeated_in
+
+
+# A different word of eight letters for each ID.
+WORD = "'person' || char(97 + id / 26, 97 + id % 26)"
+NAMED = f"CREATE TABLE account AS {NUMBERS} SELECT id, {WORD} AS login, 'Ann ' || {WORD} AS name FROM n;"
+SCRUB_NAMES = "UPDATE account SET login = 'user' || id, name = 'User ' || id;"
+
+
+@pytest.mark.parametrize(
+    ("kept", "script"),
+    [
+        pytest.param("login FROM account", "", id="all logins"),
+        pytest.param("login FROM account LIMIT 3", "", id="a column with nothing but logins"),
+        pytest.param("'Posted by ' || login FROM account", "", id="logins in sentences"),
+        pytest.param("name FROM account LIMIT 1", "", id="one full name"),
+        pytest.param("name FROM account", "UPDATE post SET author = '' WHERE rowid < 20", id="mostly skipped"),
+    ],
+)
+def test_scrub_fails_on_duplicated_names(kept, script):
+    with pytest.raises(Refused, match=r"post\.author") as failure:
+        check(f"{NAMED} CREATE TABLE post (author); INSERT INTO post SELECT {kept}", SCRUB_NAMES + script)
+    assert failure.value.reason == "VerificationFailed"
+
+
+@pytest.mark.parametrize(
+    ("schema", "script"),
+    [
+        pytest.param(
+            f"""{NAMED} UPDATE account SET login = 'Elizabeth' WHERE id = 1;
+                CREATE TABLE queen (name); INSERT INTO queen VALUES ('Elizabeth'), ('Victoria'), ('Margaret')""",
+            SCRUB_NAMES,
+            id="a common first name",
+        ),
+        pytest.param(
+            "CREATE TABLE note AS SELECT 'pending' AS body; CREATE TABLE cache AS SELECT 'pending' AS key",
+            "UPDATE note SET body = 'hidden'",
+            id="one word in two tiny tables",
+        ),
+        pytest.param(
+            f"""CREATE TABLE job AS {NUMBERS} SELECT iif(id = 1, 'in progress', 'finished') AS state FROM n;
+                CREATE TABLE task AS SELECT 'in progress' AS state""",
+            "UPDATE job SET state = 'cancelled'",
+            id="a rare value of a category",
+        ),
+        pytest.param(
+            PEOPLE + DUPLICATE, SCRUB + "UPDATE mail SET email = NULL", id="staff are spared in one column only"
+        ),
+        pytest.param(
+            f"{PEOPLE} CREATE TABLE session AS SELECT id AS person FROM person",
+            "DELETE FROM session",
+            id="a reference without a foreign key",
+        ),
+    ],
+)
+def test_scrub_accepts_values_that_recur_by_chance_or_on_purpose(schema, script):
+    assert check(schema, script).remaining_in

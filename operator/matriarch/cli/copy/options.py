@@ -23,7 +23,7 @@ class CopyOptions(StoreOptions):
         Path | None, typer.Option("--scrub", metavar="FILE", help="SQL to run before the copy becomes readable.")
     ] = None
     strict_scrub: Annotated[
-        bool, typer.Option("--strict-scrub", help="Fail if replaced values or missed email addresses remain.")
+        bool, typer.Option("--strict-scrub", help="Fail if replaced values remain. This is the default.")
     ] = False
     allow_remaining: Annotated[
         list[str] | None,

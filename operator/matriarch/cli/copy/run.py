@@ -217,7 +217,7 @@ class _CopyCommand:
             store=store,
             backup=backup,
             scrub=self._script,
-            scrub_policy=ScrubPolicy(self._options.strict_scrub, self._options.allow_remaining or ()),
+            scrub_policy=ScrubPolicy(self._options.allow_remaining or ()),
             confirmed=self.confirmed,
             tracker=self.tracker,
             stop=self._stop,

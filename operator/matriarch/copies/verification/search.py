@@ -56,6 +56,11 @@ class Sample:
             self.values[name] = set(rare[: self.size * _VALUES_PER_FIELD])
             self.fields[name] = Counter(hash(row[number]) for row in rows if 0 < len(row[number]) < SAMPLED_LENGTH)
 
+    def is_category(self, name: ColumnName) -> bool:
+        """Return whether a column mostly repeats its values, like a status or a city."""
+        fields = self.fields[name]
+        return 2 * len(fields) <= fields.total()
+
 
 class Search:
     def __init__(self, before: Sample, after: Sample, assigned: Collection[tuple[str, str]]) -> None:
@@ -65,6 +70,7 @@ class Search:
         self._missing = {name: values - after.values.get(name, set()) for name, values in before.values.items()}
         self._index = ValueIndex(set().union(*self._missing.values()))
         self._found: defaultdict[Value, set[ColumnName]] = defaultdict(set)
+        self._intact: defaultdict[Value, set[ColumnName]] = defaultdict(set)  # found as a whole field
         self._assigned = {
             name for name in before.fields if (before.tables[name.table].name, name.column.lower()) in assigned
         }
@@ -98,8 +104,25 @@ class Search:
         if not values:
             return
         presumed_missing = values & self._missing.get(name, set())
+        if not presumed_missing and name not in self._unseen:
+            return
+        own_values = [value for value in distinctive_values(text) if value in values]
         if presumed_missing:  # The second sample may have skipped this row.
-            self._missing[name] -= presumed_missing.intersection(distinctive_values(text))
+            self._missing[name].difference_update(own_values)
+        for value in own_values:
+            if value.is_whole_field and name in self._unseen:
+                self._intact[value].add(name)
+
+    def is_spared(self, value: Value) -> bool:
+        """Return whether the script skipped a row with this value in a column that it scrubs, as it may for staff.
+
+        Skipped addresses have a rule of their own. Other text counts as spared only if most of its column has changed.
+        """
+        for name in self._intact.get(value, ()):
+            changed = self._unseen[name].total()
+            if changed and (value.address or 2 * changed >= self.before.fields[name].total()):
+                return True
+        return False
 
     def unchanged(self) -> Iterator[UnchangedValues]:
         """After all tables were scanned, yield each scrubbed column that still has some of its sampled fields."""

@@ -36,7 +36,11 @@ class Value:
 
     @property
     def is_plain_word(self) -> bool:
-        return len(self.words) == 1 and self.words[0].isalpha()
+        return len(self.words) == 1 and self.is_plain_text
+
+    @property
+    def is_plain_text(self) -> bool:
+        return self.address is None and all(word.isalpha() for word in self.words)
 
 
 def distinctive_values(text: str) -> list[Value]:

@@ -1,7 +1,7 @@
 """Decide whether the values that remain after a scrub fail the copy. Pure. Messages name columns, never values.
 
-The copy disables triggers, so it must not succeed where one of them might have cleaned up. Other duplicates are the
-script's responsibility, and give a warning.
+A replaced value that remains fails the copy, unless the user has accepted its column. A match that a correct script
+can leave too, such as a common first name, only gives a warning.
 """
 
 from __future__ import annotations
@@ -16,11 +16,15 @@ from matriarch.common.reasons import Reason
 from matriarch.copies.script import ScrubScript, looks_like_log
 from matriarch.copies.verification.addresses import count_repeated, count_skipped
 from matriarch.copies.verification.search import ColumnName, Search, UnchangedValues
+from matriarch.copies.verification.values import Value
+
+# Even two small columns can share so many values by chance.
+_CHANCE_WORDS = 2
+_CHANCE_CATEGORIES = 5
 
 
 @dataclass(frozen=True, slots=True)
 class ScrubPolicy:
-    is_strict: bool = False
     allowed_columns: Collection[str] = ()
 
 
@@ -55,6 +59,7 @@ class ScrubCheck:
 class _Remainder:
     origins: set[ColumnName] = field(default_factory=set)
     triggers: set[str] = field(default_factory=set)
+    is_leak: bool = False  # Neither chance nor a spared row explains the matches.
 
     def describe(self, column: ColumnName) -> str:
         # A value from another column of the same table is the likeliest explanation.
@@ -83,23 +88,26 @@ class Evidence:
         allowed = {*policy.allowed_columns, *(name.removeprefix("public.") for name in policy.allowed_columns)}
         warnings = self._possibly_intended(check.unchanged, repeats, allowed)
         reported = sorted(column for column in remainders if str(column) not in allowed)
+        leaks = [remainders[column].describe(column) for column in reported if remainders[column].is_leak]
+        if doubts := [remainders[column].describe(column) for column in reported if not remainders[column].is_leak]:
+            warnings.append(
+                f"Common or spared values that {self.script.file} removed also occur in {', '.join(doubts)}. Scrub "
+                "these columns if they are personal, or accept one with --allow-remaining TABLE.COLUMN."
+            )
         problems = []
-        if columns := ", ".join(remainders[column].describe(column) for column in reported):
-            problems.append(f"Values that {self.script.file} replaced remain in {columns}.")
+        if leaks:
+            problems.append(f"Values that {self.script.file} replaced remain in {', '.join(leaks)}.")
         missed = self._missed_addresses(repeats)
         if counts := [f"{column} ({missed[column]})" for column in sorted(missed) if str(column) not in allowed]:
             problems.append(f"Sampled email addresses of the source remain in {', '.join(counts)}.")
         if not problems:
             return check, warnings
         advice = "Scrub these columns in the script too, or accept one with --allow-remaining TABLE.COLUMN."
-        problem = " ".join([*problems, advice])
-        if policy.is_strict or any(remainders[column].triggers for column in reported):
-            findings = " ".join([problem, *warnings])
-            raise Refused(
-                f"{findings} A sample cannot prove that the other columns are clean. The destination is unchanged.",
-                reason=Reason.VERIFICATION_FAILED,
-            )
-        return check, [f"{problem} With --strict-scrub, this fails the copy.", *warnings]
+        findings = " ".join([*problems, advice, *warnings])
+        raise Refused(
+            f"{findings} A sample cannot prove that the other columns are clean. The destination is unchanged.",
+            reason=Reason.VERIFICATION_FAILED,
+        )
 
     def _possibly_intended(
         self, unchanged: Sequence[UnchangedValues], repeats: dict[ColumnName, _Remainder], allowed: Collection[str]
@@ -158,29 +166,47 @@ class Evidence:
         removed = list(self.search.removed())
         origins = {origin for origin, _, _ in removed}
         rewritten = set(filter(self._was_rewritten, origins))
-        scrubbed = set(filter(self._is_named, rewritten))
-        values = set()
-        is_certain: defaultdict[tuple[ColumnName, ColumnName], bool] = defaultdict(bool)
+        counted_values: defaultdict[ColumnName, set[Value]] = defaultdict(set)
+        matches: defaultdict[tuple[ColumnName, ColumnName], set[Value]] = defaultdict(set)
         for origin, value, locations in removed:
-            if origin in rewritten:
-                # The script may spare a row on purpose in one column, and replace the same value in another.
-                is_personal = not value.is_plain_word and scrubbed.isdisjoint(locations - {origin})
-            elif value.is_whole_field and not self._was_duplicate(origin, locations, rewritten):
-                is_personal = value.address is not None
-            else:
-                continue
-            values.add(value)
-            for location in locations:
-                is_certain[origin, location] |= is_personal and not self._may_be_same_column(origin, location)
+            if origin in rewritten or (value.is_whole_field and not self._was_duplicate(origin, locations, rewritten)):
+                counted_values[origin].add(value)
+                for location in locations:
+                    matches[origin, location].add(value)
 
         remainders: defaultdict[ColumnName, _Remainder] = defaultdict(_Remainder)
-        for (origin, location), certain in is_certain.items():
-            remainders[location].origins.add(origin)
-            if certain:
+        for (origin, location), values in matches.items():
+            remainder = remainders[location]
+            remainder.origins.add(origin)
+            was_replaced = origin in rewritten
+            if self._is_leak(origin, location, values, len(counted_values[origin]), was_replaced=was_replaced):
+                remainder.is_leak = True
                 for trigger in self._triggers_for(location):
-                    if origin in rewritten or trigger.table == origin.table:
-                        remainders[location].triggers.add(f"{trigger.name} on {trigger.table}")
-        return len(values), remainders
+                    if was_replaced or trigger.table == origin.table:
+                        remainder.triggers.add(f"{trigger.name} on {trigger.table}")
+        return len(set().union(*counted_values.values())), remainders
+
+    def _is_leak(
+        self, origin: ColumnName, location: ColumnName, matches: set[Value], removed: int, *, was_replaced: bool
+    ) -> bool:
+        """Judge the `matches` that `location` has among the `removed` values of `origin`."""
+        values = {value for value in matches if not self.search.is_spared(value)}
+        if any(value.address for value in values):
+            return True
+        if not was_replaced and location.column.lower() == "id":  # Deleted rows referred to it without a foreign key.
+            return False
+        is_category = self.search.before.is_category(origin)
+        common = {value for value in values if value.is_plain_word or (is_category and value.is_plain_text)}
+        if was_replaced and values - common:
+            return True
+
+        # A word such as a first name recurs by chance. It takes half of either column to show a duplicate.
+        if is_category and len(values) <= _CHANCE_CATEGORIES:
+            return False
+        if values == common and len(values) <= _CHANCE_WORDS:
+            return False
+        present = self.search.after.values.get(location, set())
+        return 2 * len(values) >= removed or 2 * len(values & present) > len(present)
 
     def _was_rewritten(self, origin: ColumnName) -> bool:
         """Return False if the column may have lost its values only because rows were deleted."""
@@ -197,12 +223,6 @@ class Evidence:
         if table.name in self.logs or looks_like_log(table.name):
             return True
         return any(location in rewritten or location.table in table.parents for location in locations)
-
-    def _may_be_same_column(self, origin: ColumnName, location: ColumnName) -> bool:
-        before = self.search.before.values
-        after = self.search.after.values
-        is_renamed = origin not in after and location in after and location not in before
-        return origin == location or is_renamed
 
     def _triggers_for(self, location: ColumnName) -> list[DisabledTrigger]:
         table = self.search.after.tables.get(location.table)

@@ -148,11 +148,11 @@ def test_only_an_unscrubbed_copy_warns_that_git_does_not_ignore_it(capsys):
     assert ".gitignore" in capsys.readouterr().out
 
 
-def test_strict_scrub_keeps_the_old_copy_unless_the_column_is_allowed():
+def test_failed_scrub_keeps_the_old_copy_unless_the_column_is_allowed():
     copy()
     sql("shop.db", "INSERT INTO admin_log VALUES ('Changed secret1')")
     with pytest.raises(CommandError, match=r"admin_log\.message"):
-        copy("--strict-scrub")
+        copy()
     assert traces() == []
     result = copy("--strict-scrub", "--allow-remaining", "admin_log.message")
     assert result["scrub_check"]["remaining_in"] == ["admin_log.message"]
