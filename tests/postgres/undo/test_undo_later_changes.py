@@ -38,15 +38,56 @@ def test_an_undo_that_skipped_everything_succeeds_after_the_later_mistake_is_und
     assert site.rows() == before
 
 
-def test_a_trigger_whose_column_may_be_stale_is_named(site):
-    site.create("""
-        CREATE TABLE t (id int PRIMARY KEY, amount int, price int, total int); INSERT INTO t VALUES (1, 1, 5, 5);
-        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS
-            'BEGIN NEW.total := NEW.amount * NEW.price; RETURN NEW; END';
-        CREATE TRIGGER multiply BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION f()""")
+def with_trigger(table: str, timing: str, body: str) -> str:
+    return f"""
+        CREATE TABLE {table} (id int PRIMARY KEY, amount int, price int, total int, note text, updated_at timestamptz);
+        INSERT INTO {table} SELECT g, 1, 10, 10 FROM generate_series(1, 3) g;
+        CREATE FUNCTION {table}() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {body}; RETURN NEW; END$$;
+        CREATE TRIGGER derive {timing} ON {table} FOR EACH ROW EXECUTE FUNCTION {table}();"""
+
+
+def test_a_row_whose_derived_column_would_be_wrong_counts_as_edited(site):
+    triggers = {
+        "plain": ("BEFORE UPDATE", "NEW.total := NEW.amount * NEW.price"),
+        "stamped": ("BEFORE UPDATE", "NEW.updated_at = now(); SELECT NEW.amount * NEW.price INTO NEW.total"),
+        "later": ("AFTER UPDATE OF amount, price", "UPDATE later SET total = amount * price WHERE id = NEW.id"),
+    }
+    site.create("".join(with_trigger(table, *trigger) for table, trigger in triggers.items()))
+    xid = site.commit("".join(f"UPDATE {table} SET price = 0;" for table in triggers))
+    for table in triggers:
+        site.commit(f"UPDATE {table} SET amount = 3 WHERE id = 1; UPDATE {table} SET note = 'kept' WHERE id = 2")
+    edited = site.rows()
+
+    assert site.undo(xid).outcome == "Conflicts"
+    assert site.rows() == edited
+    site.undo(xid, skip_conflicts=True)
+
+    assert site.conflicts() == {f"{table} 1 Edited" for table in triggers}
+    for table in triggers:
+        rows = site.sql(f"SELECT amount, price, total, note FROM {table} ORDER BY id")
+        assert rows == [(3, 0, 0, None), (1, 10, 10, "kept"), (1, 10, 10, None)]
+
+
+def test_a_trigger_that_records_the_time_of_an_update_causes_no_conflict(site):
+    site.create(with_trigger("t", "BEFORE UPDATE", "NEW.updated_at := now()"))
     xid = site.commit("UPDATE t SET price = 0")
-    site.commit("UPDATE t SET amount = 2")
-    assert "multiply" in " ".join(site.undo(xid, apply=False).warnings)
+    site.commit("UPDATE t SET amount = 3 WHERE id = 1")
+
+    result = site.undo(xid)
+
+    assert (result.outcome, result.conflicts, result.warnings) == ("Applied", (), ())
+    assert site.sql("SELECT amount, price FROM t ORDER BY id") == [(3, 10), (1, 10), (1, 10)]
+
+
+def test_a_derived_column_that_was_added_since_counts_as_an_edit(site):
+    site.create(LINES)
+    xid = site.commit("UPDATE lines SET price = 0 WHERE id = 1; UPDATE lines SET product = 'wrong' WHERE id = 2")
+    site.commit("""
+        ALTER TABLE lines ADD tax int; UPDATE lines SET tax = price / 5;
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.tax := NEW.price / 5; RETURN NEW; END';
+        CREATE TRIGGER derive BEFORE UPDATE ON lines FOR EACH ROW EXECUTE FUNCTION f()""")
+    assert site.undo(xid, skip_conflicts=True).reverted == 1
+    assert site.conflicts() == {"lines 1 Edited"}
 
 
 def test_a_migration_that_keeps_the_type_names_is_refused(site):

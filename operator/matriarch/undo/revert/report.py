@@ -12,10 +12,6 @@ from matriarch.undo.revert.access import run_as_owner
 from matriarch.undo.revert.plan import LiveTable, fields
 
 _MAX_VALUE_LENGTH = 200  # characters of a value
-_UPDATE_TRIGGERS = """
-    SELECT string_agg(DISTINCT quote_ident(tgname), ', ') FROM pg_trigger
-    WHERE tgrelid = ANY ($1) AND tgenabled IN ('O', 'A') AND tgtype & 19 = 19  -- BEFORE UPDATE FOR EACH ROW
-"""
 
 
 async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> UndoResult:
@@ -35,26 +31,16 @@ async def add_counts(session: Session, table: LiveTable, result: UndoResult) -> 
         reverted=result.reverted + reverted,
         unchanged=result.unchanged + unchanged,
         conflicts=(*result.conflicts, *(ConflictCount(table=name, **row) for row in conflicts)),
-        warnings=(*result.warnings, *await _warnings(session, table)),
+        warnings=(*result.warnings, *_warnings(table)),
     )
 
 
-async def _warnings(session: Session, table: LiveTable) -> list[str]:
-    name = table.root.name
-    warnings = []
-    if any(leaf.is_rewritten for leaf in table.leaves):
-        warnings.append(
-            f"{name} has been rewritten or truncated since. A later edit of any column makes a row a conflict, and "
-            "old values return without any conversion."
-        )
-    triggers = await session.fetchval(_UPDATE_TRIGGERS, [leaf.relation.oid for leaf in table.leaves])
-    merged = f"SELECT count(action) FROM {table.plan} WHERE NOT record_image_eq(target, old)"
-    if triggers and (count := await session.fetchval(merged)):
-        warnings.append(
-            f"Rows of {name} that combine old values with later edits: {count}. Its triggers ({triggers}) do not "
-            "fire, so update these rows afterwards if a trigger derives one column from others."
-        )
-    return warnings
+def _warnings(table: LiveTable) -> list[str]:
+    warning = (
+        f"{table.root.name} has been rewritten or truncated since. A later edit of any column makes a row a conflict, "
+        "and old values return without any conversion."
+    )
+    return [warning] if any(leaf.is_rewritten for leaf in table.leaves) else []
 
 
 async def warn_of_new_rows(session: Session, table: LiveTable) -> list[str]:

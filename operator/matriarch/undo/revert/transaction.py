@@ -17,7 +17,7 @@ from matriarch.sql.server import Session
 from matriarch.undo.catalog import ForeignKey, read_foreign_keys, read_row_settings
 from matriarch.undo.difference import TableDifference
 from matriarch.undo.live import SEARCH_PATH, is_undone, undo_marker
-from matriarch.undo.revert import identity, report
+from matriarch.undo.revert import derived, identity, report
 from matriarch.undo.revert.access import CatalogOverrides, run_as_owner
 from matriarch.undo.revert.conflicts import find_conflicts
 from matriarch.undo.revert.plan import LiveTable, fields, fill_plan, load_difference, open_table
@@ -90,6 +90,8 @@ async def revert(
         tracker.step("Checking")
         for table in written_again:
             await identity.follow_rows(session, table, has_gap=bool(missing_wal))
+        for table in tables:
+            await derived.respect_triggers(session, table)
         await find_conflicts(session, tables, keys, lock=lock)
         replaced = {table.root.oid: table.root.name for table in tables if await _mark_replacements(session, table)}
         is_stopped = not request.skip_conflicts and await session.fetchval("SELECT EXISTS (TABLE undo_conflicts)")
