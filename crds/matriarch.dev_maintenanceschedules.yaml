@@ -153,8 +153,8 @@ spec:
                         pattern: ^[^\x00]+$
                         type: string
                       olderThanDays:
-                        description: Keeps rows for this many days after their time. Defaults to 0. Set it unless the column's
-                          name means expiry.
+                        description: Keeps rows for this many days after their time. Defaults to 0 if the column's name means
+                          expiry. Otherwise the rule fails without it.
                         maximum: 36500
                         minimum: 0
                         type: integer

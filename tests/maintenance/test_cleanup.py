@@ -69,11 +69,12 @@ def test_a_rule_without_an_age_does_not_empty_a_log(engine):
     assert (engine.clean("audit_log.timestamp:0:zone=UTC").findings, engine.ids("audit_log")) == ((), [])
 
 
-def test_a_rule_without_an_age_always_warns(engine):
-    engine.sql("CREATE TABLE offer (id int, ends timestamptz)", insert("offer", [PAST, FUTURE, "NULL"]))
-    for deleted in (1, 0):
-        result = engine.clean("offer.ends")
-        assert (result.gains, list(kept_rows_by_finding(result))) == ({"rowsDeleted": deleted}, ["cleanup-no-age"])
+def test_a_rule_without_an_age_deletes_nothing_even_if_most_rows_would_stay(engine):
+    engine.sql("CREATE TABLE offer (id int, ends timestamptz)", insert("offer", [PAST, FUTURE, FUTURE]))
+    result = engine.clean("offer.ends")
+    assert (result.outcome, list(kept_rows_by_finding(result))) == ("failed", ["cleanup-no-age"])
+    assert engine.ids("offer") == [1, 2, 3]
+    assert (engine.clean("offer.ends:0").findings, engine.ids("offer")) == ((), [2, 3])
 
 
 @pytest.mark.parametrize("key", ["", "ON DELETE RESTRICT", "ON DELETE SET NULL", "DEFERRABLE INITIALLY DEFERRED"])

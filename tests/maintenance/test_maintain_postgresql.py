@@ -84,7 +84,8 @@ def test_a_locked_batch_is_skipped_and_a_renewed_row_survives(server):
 def test_a_wrong_rule_fails_without_stopping_the_others(server):
     create_sessions(server)
     wrong = [("session", "expires"), ("Session", "nope"), ("Session", "id")]
-    result = run_task(server, "cleanup", cleanups=(*(Cleanup(table=t, column=c) for t, c in wrong), *SESSIONS))
+    rules = [Cleanup(table=table, column=column, older_than_days=0) for table, column in wrong]
+    result = run_task(server, "cleanup", cleanups=(*rules, *SESSIONS))
     assert (result.outcome, result.gains, len(result.lines)) == ("failed", {"rowsDeleted": 1000}, 4)
 
 

@@ -26,7 +26,8 @@ def database(tmp_path):
 
 def run(database, task, table="Session", column="expires", seconds=60, **options):
     deadline = (datetime.now(UTC) + timedelta(seconds=seconds)).isoformat()
-    spec = MaintainTask(tasks=(task,), deadline=deadline, cleanups=(Cleanup(table=table, column=column),), **options)
+    cleanup = Cleanup(table=table, column=column, older_than_days=0)
+    spec = MaintainTask(tasks=(task,), deadline=deadline, cleanups=(cleanup,), **options)
     return asyncio.run(Runner(sqlite.SqliteDatabase(Path(database.filename), spec), spec, ()).run())[0]
 
 

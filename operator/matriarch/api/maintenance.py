@@ -74,7 +74,8 @@ class CleanupRule(Model):
     column: Identifier
     """A column of type timestamp or date, such as Prisma's DateTime, or a Unix time."""
     older_than_days: Annotated[int, Field(ge=0, le=36_500)] | None = None
-    """Keeps rows for this many days after their time. Defaults to 0. Set it unless the column's name means expiry."""
+    """Keeps rows for this many days after their time. Defaults to 0 if the column's name means expiry. Otherwise the
+    rule fails without it."""
     unit: (
         Literal["seconds", "milliseconds", "microseconds", "nanoseconds", "minutes", "hours", "days", "julian-days"]
         | None

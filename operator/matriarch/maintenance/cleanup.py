@@ -9,13 +9,7 @@ from typing import Protocol
 from matriarch.common.errors import Refused
 from matriarch.decide.maintenance.cascades import Cascade
 from matriarch.decide.maintenance.cleanup import Cleanup
-from matriarch.decide.maintenance.cleanup_findings import (
-    ambiguous_rows,
-    blocked_rows,
-    count_at_risk,
-    missing_age,
-    would_empty_table,
-)
+from matriarch.decide.maintenance.cleanup_findings import ambiguous_rows, blocked_rows, missing_age
 from matriarch.decide.maintenance.expiry import RowState
 from matriarch.decide.maintenance.report import TaskResult
 
@@ -31,7 +25,7 @@ class Deletion:
 
 class ExpiringTable(Protocol):
     async def count_rows(self) -> Counter[RowState]:
-        """Count the rows in each state. Live rows are needed only if the rule lacks an age, and NULL never is."""
+        """Count the rows in each state. Live rows and those with NULL may be left out."""
 
     async def delete_expired(self, deletion: Deletion) -> None:
         """Make one pass over the expired rows. A row whose deletion is rejected does not stop the others."""
@@ -41,16 +35,11 @@ class ExpiringTable(Protocol):
 
 
 async def apply_cleanup(table: ExpiringTable, cleanup: Cleanup, result: TaskResult, *, dry_run: bool) -> None:
-    """Raises Refused if the rule lacks an age and would empty the table, and the errors of `table`."""
+    """Raises Refused if the rule lacks an age, and the errors of `table`."""
     if cleanup.lacks_age:
         result.report(missing_age(cleanup))
+        raise Refused(f"Nothing was deleted from {cleanup.label}. State how many days to keep, which may be 0.")
     counts = await table.count_rows()
-    if would_empty_table(cleanup, counts):
-        at_risk, values = count_at_risk(counts)
-        raise Refused(
-            f"Nothing was deleted from {cleanup.label}: {cleanup.column} may be in the past in "
-            f"{at_risk:,} of the {values:,} rows that have a value. State how many days to keep."
-        )
     result.report(*ambiguous_rows(cleanup, counts))
     expired = counts[RowState.EXPIRED]
     if not dry_run:

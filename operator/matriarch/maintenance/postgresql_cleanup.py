@@ -97,14 +97,13 @@ class PostgresExpiringTable:
         ((partitions, pages),) = await self._fetch(BATCH_TIMEOUT, _SIZE, [target.oid])
         # A range covers these pages of every partition. A table that was just dropped has none.
         step = max(1, ROWS_PER_SCAN // ROWS_PER_PAGE // (partitions or 1))
-        counted_rows = target.has_value if self.cleanup.lacks_age else target.not_live
         query = f"""
             SELECT CASE WHEN {target.expired} THEN {RowState.EXPIRED}
                         WHEN {target.placeholder} THEN {RowState.PLACEHOLDER}
                         WHEN {target.duration} THEN {RowState.DURATION}
-                        WHEN {target.not_live} THEN {target.ambiguity} ELSE {RowState.LIVE} END,
+                        ELSE {target.ambiguity} END,
                    CASE WHEN {target.expired} THEN (ctid::text::point)[0]::bigint / {step} * {step} END, count(*)
-            FROM {target.table} WHERE {counted_rows}
+            FROM {target.table} WHERE {target.not_live}
         """
         groups: list[asyncpg.Record] = []
         if self._lifts_policies:

@@ -42,8 +42,7 @@ class PostgresTarget:
     is_filtered: bool  # by row-level security
     expired: str  # a condition
     not_live: str  # a condition that ambiguous rows meet too
-    has_value: str  # a condition, like the next two
-    placeholder: str
+    placeholder: str  # a condition, like the next one
     duration: str
     ambiguity: RowState
 
@@ -72,7 +71,6 @@ async def find_target(session: Connection, cleanup: Cleanup) -> PostgresTarget:
         is_owned=column["owned"],
         is_filtered=column["filtered"],
         expired=f"({expired} AND NOT ({placeholder}) AND NOT ({duration}))",
-        has_value=f"{quote(cleanup.column)} IS NOT NULL",
         placeholder=placeholder,
         duration=f"{expired} AND ({duration})",
         not_live=not_live,

@@ -1,4 +1,4 @@
-"""Decide from a table's row counts whether a clean-up may run, and report the rows that it keeps. Pure."""
+"""Report the rows that a clean-up keeps, and why. Pure."""
 
 from __future__ import annotations
 
@@ -9,24 +9,6 @@ from matriarch.decide.epoch_units import Unit
 from matriarch.decide.maintenance.cleanup import Cleanup
 from matriarch.decide.maintenance.expiry import RowState
 from matriarch.reports.insights import Finding, Severity
-
-NEARLY_ALL = 0.9
-
-
-def count_at_risk(counts: Counter[RowState]) -> tuple[int, int]:
-    """Return how many values may be in the past, and how many there are.
-
-    Ambiguous values count, because a later run may delete them. NULL is no value: a `last_login` that is often NULL
-    is no more an expiry time than one that is always set.
-    """
-    values = counts.total() - counts[RowState.UNSET]
-    return values - counts[RowState.LIVE], values
-
-
-def would_empty_table(cleanup: Cleanup, counts: Counter[RowState]) -> bool:
-    """Return whether a rule without an age must not run, because it would remove nearly all rows with a value."""
-    at_risk, values = count_at_risk(counts)
-    return cleanup.lacks_age and at_risk > 0 and at_risk >= NEARLY_ALL * values
 
 
 def missing_age(cleanup: Cleanup) -> Finding:

@@ -1,6 +1,5 @@
 """How a clean-up rule is read, sent to a Job, and applied to single values."""
 
-from collections import Counter
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
@@ -10,7 +9,6 @@ from matriarch.common.errors import Refused
 from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.epoch_units import Unit
 from matriarch.decide.maintenance.cleanup import Cleanup, parse_cleanup
-from matriarch.decide.maintenance.cleanup_findings import would_empty_table
 from matriarch.decide.maintenance.expiry import RowState, classify, plan_expiry
 
 NOW = datetime(2026, 6, 3, 6, tzinfo=UTC)
@@ -44,12 +42,6 @@ def test_only_names_that_mean_expiry_or_deletion_need_no_age():
     expiry += ["not_after", "notification_expires_at", "scheduled_for_deletion_at"]
     other += ["last_purged_at", "not_deleted_at", "notified_of_expiry_at", "checkedForDeletionAt"]
     assert [name for name in expiry + other if Cleanup(table="t", column=name).lacks_age] == other
-
-
-@pytest.mark.parametrize(("past", "live", "refused"), [(1, 0, True), (90, 10, True), (89, 11, False), (0, 0, False)])
-@pytest.mark.parametrize("state", [RowState.EXPIRED, RowState.UNKNOWN_ZONE])
-def test_nearly_all_rows_are_nine_in_ten(state, past, live, refused):
-    assert would_empty_table(parse_cleanup("log.at"), Counter({state: past, RowState.LIVE: live})) == refused
 
 
 @pytest.mark.parametrize(
