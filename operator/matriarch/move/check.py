@@ -81,7 +81,9 @@ class Check:
         plan = table.plan
         selected = table.plan.selected_columns
         dates = {
-            name: DateSurvey(column.type) for name, column in plan.columns.items() if column.type.name in DATETIME_TYPES
+            name: DateSurvey(column.type, has_local_default=name in plan.source.local_times)
+            for name, column in plan.columns.items()
+            if column.type.name in DATETIME_TYPES
         }
         batch_bytes = _BATCH_BYTES if plan.is_parsed_by_server else load.BATCH_BYTES
         for batch in plan.read_batches(self.source, batch_bytes):
@@ -107,7 +109,7 @@ class Check:
         for name, survey in dates.items():
             for reason, message in survey.findings():
                 self.findings.add(reason, plan.name, name, message + _advice(reason, f"{plan.name}.{name}"))
-            if survey.assumes_utc:
+            if survey.assumes_utc and name not in plan.source.local_times:
                 self._assumed_utc.append((plan.name, name))
         table.checked = True
 

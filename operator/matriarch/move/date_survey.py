@@ -24,8 +24,9 @@ def _is_local_time(value: Value) -> bool:
 
 
 class DateSurvey:
-    def __init__(self, kind: ColumnType) -> None:
+    def __init__(self, kind: ColumnType, *, has_local_default: bool = False) -> None:
         self._kind = kind
+        self._has_local_default = has_local_default
         self._forms: set[str] = set()
         self._resembles_seconds = False
         self._shows_milliseconds = kind.rules.expect_milliseconds
@@ -36,7 +37,7 @@ class DateSurvey:
         self._contradiction = 0  # a number that does not fit that unit
         self._has_old_dates = False  # Among these, a date in January 1970 is plausible.
         self._is_local: set[bool] = set()  # of the values of a `timestamp`, if the user names a zone
-        self.assumes_utc = False  # Judged by the first text of each batch.
+        self.assumes_utc = False  # Without a local default, only the first text of each batch is read.
 
     def add(self, values: Sequence[Value | None]) -> None:
         types = set(map(type, values))
@@ -58,7 +59,7 @@ class DateSurvey:
         if " " in separators:
             self._forms.add("SQL text")
         if self._kind.name == "timestamptz" and self._kind.rules.zone is None:
-            self.assumes_utc |= not has_offset(texts[0])
+            self.assumes_utc |= not all(map(has_offset, texts if self._has_local_default else texts[:1]))
 
     def _check_unit(self, values: list[float]) -> None:
         if not self._has_old_dates and min(values) < 10**12:
@@ -80,6 +81,8 @@ class DateSurvey:
             self._shows_milliseconds = any(units.shows_milliseconds(number, self._kind.name) for number in numbers)
 
     def findings(self) -> Iterator[tuple[Problem | Notice, str]]:
+        if self.assumes_utc and self._has_local_default:
+            yield Problem.UNKNOWN_TIME_ZONE, "the column's default is a local time; name its zone with --time-zone"
         if self._number and not self._shows_milliseconds:
             yield Problem.AMBIGUOUS_UNIT, str(units.unknown_unit(self._number))
         elif self._contradiction and not self._has_old_dates:

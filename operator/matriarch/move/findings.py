@@ -27,6 +27,7 @@ class Problem(enum.StrEnum):
     OUT_OF_RANGE = "OutOfRange"
     LOST_PRECISION = "LostPrecision"
     AMBIGUOUS_UNIT = "AmbiguousUnit"
+    UNKNOWN_TIME_ZONE = "UnknownTimeZone"
     VALUE_CHANGED = "ValueChanged"
     TOO_LONG = "TooLong"
     NUL_CHARACTER = "NulCharacter"

@@ -58,6 +58,7 @@ class SourceTable:
     key: tuple[str, ...] = ("rowid",)
     unique: tuple[frozenset[str], ...] = ()  # the sets of columns that SQLite keeps unique
     declared_types: Mapping[str, str] = field(default_factory=dict)
+    local_times: frozenset[str] = frozenset()  # the columns whose default is a local time
     without_rowid: bool = False
     framework: Literal["prisma", "like-prisma", "django"] | None = None
     storage_of: str | None = None  # the unreadable virtual table whose data this table holds
@@ -186,6 +187,7 @@ class Source:
         for (index,) in self.query('SELECT name FROM pragma_index_list(?) WHERE "unique" AND NOT partial', table):
             index_columns = self.query("SELECT name FROM pragma_index_info(?)", index)
             unique.append(frozenset(name for (name,) in index_columns))
+        local_times = self.query("SELECT name FROM pragma_table_xinfo(?) WHERE dflt_value LIKE '%(%localtime%'", table)
         return SourceTable(
             table,
             columns=tuple(name for name, _, _ in columns),
@@ -193,6 +195,7 @@ class Source:
             key=key or ("rowid",),
             unique=(*unique, frozenset(key)) if key else tuple(unique),
             declared_types=dict(self.query("SELECT name, type FROM pragma_table_xinfo(?)", table)),
+            local_times=frozenset(name for (name,) in local_times),
         )
 
     def read_batches(

@@ -162,6 +162,21 @@ def test_local_times_are_read_in_the_stated_zone(databases):
     assert databases.postgres("TABLE t") == [(first + timedelta(hours=hours),) for hours in range(4)]
 
 
+def test_times_whose_default_is_local_need_a_zone(databases):
+    now = "DEFAULT (datetime('now', 'LocalTime'))"
+    databases.sqlite(f"""CREATE TABLE t (at {now}, wall_clock {now}, with_offset {now});
+        INSERT INTO t VALUES ('2024-01-01 12:00Z', '2024-01-01 12:00', '2024-01-01 12:00Z'),
+                             ('2024-01-01 14:00', NULL, NULL)""")
+    databases.postgres("CREATE TABLE t (at timestamptz, wall_clock timestamp, with_offset timestamptz)")
+    assert summarize_findings(databases.move(exit_code=1)["problems"]) == {("UnknownTimeZone", "t", "at")}
+    assert databases.postgres("TABLE t") == []
+
+    databases.move("--check", "--time-zone", "UTC")
+    databases.move("--time-zone", "Europe/Berlin")
+
+    assert databases.postgres("SELECT at FROM t") == [(datetime(2024, 1, 1, hour, tzinfo=UTC),) for hour in (12, 13)]
+
+
 def test_bad_options_are_refused(databases):
     create_row(databases, [("integer", 1), ("integer", 2)])
     for option in ("unit=t.c0", "unit=t.c0=weeks", "unit=t.c0=s", "round=t.x", "rename=t.c0=c1", "time-zone=Mars"):
