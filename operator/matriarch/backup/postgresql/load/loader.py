@@ -16,7 +16,7 @@ import asyncpg
 
 from matriarch.backup.postgresql.deleted_roles import disable_in_dump
 from matriarch.backup.postgresql.dump import directory_objects
-from matriarch.backup.postgresql.load import search_path, target
+from matriarch.backup.postgresql.load import role_labels, search_path, target
 from matriarch.backup.postgresql.load.errors import load_error, skip_warning
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
 from matriarch.backup.postgresql.load.left_out import read_filter
@@ -111,6 +111,7 @@ async def load(
     global_statements: list[str] = []
     settings: dict[str, ApplicationSettings] = {}
     create_section = b""
+    labels: list[role_labels.RoleLabel] = []
     left_out = request.task.left_out or LeftOut()
     origin = opened.body.origin.system_identifier
     filters = {d.name: await read_filter(session, d, left_out, origin, tracker.warnings.append) for d in selected}
@@ -126,7 +127,7 @@ async def load(
             tracker.warnings.append(warning)
 
     def on_message(line: str) -> None:
-        if match := roles.PASSED_OVER.search(line):
+        if (match := roles.PASSED_OVER.search(line)) and not match[0].startswith(role_labels.SKIPPED_LABEL):
             warning = skip_warning(match[0])
             if not tracker.warnings or tracker.warnings[-1] != warning:
                 tracker.warnings.append(warning)
@@ -180,6 +181,7 @@ async def load(
                 major=opened.body.origin.major,
                 on_message=on_message,
             )
+            labels = await role_labels.missing_labels(session, saved, created_roles, origin)
         elif section.kind == "create":
             create_section = await asyncio.to_thread(splitter.whole, section)
         elif section.kind == "database" and database in by_name:
@@ -220,6 +222,13 @@ async def load(
     if global_statements:
         statements = memoryview("".join(global_statements).encode())
         await _feed(server, "postgres", iter([statements]), stop, major=opened.body.origin.major, on_message=on_message)
+    # With its settings, a database now loads the providers of labels.
+    for destination in destinations.values():
+        if labels:
+            async with server.session(destination.temporary, name="matriarch restore") as inside:
+                labels = await role_labels.apply_labels(inside, labels)
+    extensions = {name for database in selected for name in database.extensions}
+    tracker.warnings.extend(role_labels.judge_rejected(labels, extensions))
 
 
 async def _prepare_roles(

@@ -200,7 +200,7 @@ async def _labels(session: Session) -> dict[int, list[str]]:
     """Return SECURITY LABEL statements for a DO block, by role OID.
 
     Extensions use these labels to decide which roles see masked data. If the label provider is not loaded, or is loaded
-    only in the application's database, the restore reports a warning and continues.
+    only in the application's database, this SQL gives a warning, and `load/role_labels.py` takes over.
     """
     labels: dict[int, list[str]] = {}
     for row in await session.fetch("""

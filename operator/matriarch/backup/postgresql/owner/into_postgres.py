@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from matriarch.backup.postgresql.load import created_roles, target
+from matriarch.backup.postgresql.load import created_roles, role_labels, target
 from matriarch.backup.postgresql.load.loader import Splitter, read_text
 from matriarch.backup.postgresql.load.removed_settings import without_removed_settings
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -72,6 +72,10 @@ class _PostgresRestore(SchemaRestore):
         # On a new server, `postgres` gets the backup's settings, like a database that the restore has created.
         self._created = not await has_user_tables(self._session)
         created = await self._create_roles()
+        origin = self._backup.opened.body.origin.system_identifier
+        labels = await role_labels.missing_labels(self._session, self._roles_sql, created, origin)
+        rejected = await role_labels.apply_labels(self._session, labels)
+        self.warnings.extend(role_labels.judge_rejected(rejected, self._database.extensions))
         return await created_roles.add_to_result(self._session, created, await super().run())
 
     async def _create_roles(self) -> set[str]:
