@@ -121,14 +121,19 @@ def test_a_down_section_that_a_release_ran_is_reported(sqlite: Project) -> None:
     assert ["1_m" in warning for warning in sqlite.plan().warnings] == [True]
 
 
-@pytest.mark.parametrize("settings", ["flyway.conf", "flyway.toml"])
-def test_placeholders_stay_text_after_a_release_until_one_is_set(sqlite: Project, settings: str) -> None:
-    migrate_as_0_3(sqlite, "V1__a", insert_log_sql(1))
-    write_sql_migrations(sqlite, {"V2__b.sql": "CREATE TABLE mail AS SELECT 'Hi ${name}';"})
-    assert (len(sqlite.deploy().plan.warnings), sqlite.sql("SELECT * FROM mail")) == (1, [("Hi ${name}",)])
-    write_sql_migrations(sqlite, {"V3__c.sql": "SELECT '${regoin}';", settings: "flyway.placeholders.region=1"})
-    with pytest.raises(Refused, match="regoin"):
+def test_a_placeholder_without_a_value_is_refused_only_while_its_file_is_pending(sqlite: Project) -> None:
+    migrate_as_0_3(sqlite, "V1__a", "CREATE TABLE mail AS SELECT 'Hi ${name}';")
+    write_sql_migrations(sqlite, {"V2__b.sql": "INSERT INTO mail VALUES ('Bye');"})
+    sqlite.deploy()
+
+    write_sql_migrations(sqlite, {"V3__c.sql": "INSERT INTO mail VALUES ('${secret}');"})
+    with pytest.raises(Refused, match="secret") as refusal:
         sqlite.deploy()
+    assert refusal.value.reason == "BadMigrationSource"
+
+    write_sql_migrations(sqlite, {"V3__c.sql.conf": "placeholderReplacement=false"})
+    sqlite.deploy()
+    assert sqlite.sql("SELECT * FROM mail") == [("Hi ${name}",), ("Bye",), ("${secret}",)]
 
 
 FAMILY = """CREATE TABLE parent (id integer PRIMARY KEY);

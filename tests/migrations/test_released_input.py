@@ -53,7 +53,9 @@ class Case:
 
 COMMON = {
     "subfolders": Case(ADD, others=dict.fromkeys(["seeds/dev.sql", "seeds/7_x.sql", "x/1_m.sql"], "DELETE FROM t")),
-    "template": Case("UPDATE t SET a = 'Hello ${name}'", name="V{}__m.sql", others={"old/V1__m.sql": "DROP TABLE t"}),
+    "set_aside": Case(ADD, name="V{}__m.sql", others={"old/V1__m.sql": "DROP TABLE t"}),
+    "template": Case("UPDATE t SET a = 'Hello ${name}'"),
+    "placeholder": Case("UPDATE t SET a = '${secret}'", name="V{}__m.sql", is_refused=True),
     "down_note": Case(f"BEGIN;\n{ADD}\n-- DOWN MIGRATION (manual)\n-- To roll back, run:\n{NOTE}\nCOMMIT;"),
     "rollback_note": Case(f"-- Up\nBEGIN;\n{ADD}\n-- Rollback:\n{NOTE}\nCOMMIT;"),
     "note_between": Case(f"-- Up\n{ADD}\n-- Rollback:\n{NOTE}\nCREATE INDEX i ON t (c);"),

@@ -12,7 +12,7 @@ from matriarch.migrations.source.folder import Folder, ignored_by
 from matriarch.migrations.source.model import Kind, MigrationFile, MigrationSource
 from matriarch.migrations.source.names import file_number, is_code, is_down, is_set_aside, is_sql
 from matriarch.migrations.source.numbered import remove_duplicates
-from matriarch.migrations.source.placeholders import Placeholders, only_in_strings, replace_flyway
+from matriarch.migrations.source.placeholders import Placeholders, replace_flyway
 from matriarch.migrations.statements import split_statements
 
 _VERSION = r"\d+([._]\d+)*(__|$)"
@@ -45,8 +45,6 @@ def matches(folder: Folder) -> bool:
 
 def read(folder: Folder, placeholders: Placeholders) -> MigrationSource:
     settings = _read_settings(folder, Path("flyway.conf")) | _given_settings(placeholders)
-    if Path("flyway.toml") in folder.paths:
-        settings.setdefault("placeholderreplacement", "true")  # It may have values, so `${name}` is not text.
     files: dict[Path, MigrationFile] = {}
     callbacks: list[MigrationFile] = []
     warnings: list[str] = []
@@ -141,10 +139,6 @@ def _replace_placeholders(file: MigrationFile, path: Path, settings: dict[str, s
     start = settings.get("placeholderprefix", "").strip()
     end = settings.get("placeholdersuffix", "").strip()
     replaced = replace_flyway(file, values, start or "${", end or "}")
-    is_configured = "${flyway:" in file.sql or any(name.startswith("placeholder") for name in settings)
-    may_be_text = file_number(file.name) and not (is_configured or file.unread_before_0_4)
-    if replaced.refusal != file.refusal and may_be_text and only_in_strings(file.sql):
-        return replace(file, warning=f"it runs unchanged, although {replaced.refusal}")
     if file.kind != "repeatable":
         return replaced
     if "${flyway:timestamp}" in file.text:  # Flyway's idiom for a file that runs in every deploy

@@ -36,12 +36,6 @@ def replace_flyway(file: MigrationFile, values: Mapping[str, str], prefix: str, 
         return replace(file, refusal=_no_value(missing) + hint)
 
 
-def only_in_strings(sql: str) -> bool:
-    """Return whether each `${` may be text, as in a template. SQLite also reads a phrase in double quotes as text."""
-    with_placeholder = ((kind, sql[start:end]) for kind, start, end in tokens(sql) if "${" in sql[start:end])
-    return all(kind in ("string", "comment") or (kind == "name" and " " in text) for kind, text in with_placeholder)
-
-
 def replace_goose(file: MigrationFile, placeholders: Placeholders) -> MigrationFile:
     """Replace the variables between `ENVSUB ON` and `ENVSUB OFF`."""
 
