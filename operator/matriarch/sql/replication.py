@@ -79,11 +79,17 @@ async def count_subscription_errors(session: Connection, name: str) -> int:
     return int(await session.fetchval(query, name) or 0)
 
 
+async def detach_subscription(session: Connection, name: str) -> None:
+    """Disable a subscription and make it forget its slot, without contacting the publisher."""
+    await session.execute(f"ALTER SUBSCRIPTION {quote(name)} DISABLE")
+    await session.execute(f"ALTER SUBSCRIPTION {quote(name)} SET (slot_name = NONE)")
+
+
 async def drop_subscription(session: Connection, name: str) -> None:
     """Drop a subscription, also if its publisher is unreachable. Its slot stays there."""
     if await session.fetchval(_HAS_SUBSCRIPTION, name):
-        for statement in ("ALTER {} DISABLE", "ALTER {} SET (slot_name = NONE)", "DROP {}"):
-            await session.execute(statement.format(f"SUBSCRIPTION {quote(name)}"))
+        await detach_subscription(session, name)
+        await session.execute(f"DROP SUBSCRIPTION {quote(name)}")
 
 
 async def has_publication(session: Connection, name: str) -> bool:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from matriarch.backup.postgresql.databases import format_names
 from matriarch.decide.public_errors import NO_FOREIGN_SERVERS
+from matriarch.sql.replication import detach_subscription
 from matriarch.sql.server import Session
 
 UNCONFINED = "Code in the copy of"
@@ -36,10 +37,8 @@ _OVERRIDE_SERVER_OPTIONS = """
     WHERE proname IN ('postgres_fdw_validator', 'dblink_fdw_validator')
       AND option_name IN ('options', 'target_session_attrs')
 """
-# DROP SUBSCRIPTION would drop the publisher's slot, which even a read-only session may do.
-_DETACH_SUBSCRIPTIONS = """
-    SELECT format('ALTER SUBSCRIPTION %1$I DISABLE; ALTER SUBSCRIPTION %1$I SET (slot_name = NONE)', subname)
-    FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()
+_SUBSCRIPTIONS = """
+    SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()
 """
 _UNCONFINED = r"""
     SELECT 'function ' || p.oid::regproc FROM pg_proc p JOIN pg_language l ON l.oid = prolang
@@ -74,7 +73,9 @@ async def confine_for_migration(session: Session, *, may_read: bool) -> None:
     """Like `disable_other_wrappers`, for SQL that may also write."""
     await disable_other_wrappers(session, may_run_programs=may_read)
     await _execute_results(session, _OVERRIDE_SERVER_OPTIONS, _READ_ONLY)
-    await _execute_results(session, _DETACH_SUBSCRIPTIONS)
+    # DROP SUBSCRIPTION would drop the publisher's slot, which even a read-only session may do.
+    for (name,) in await session.fetch(_SUBSCRIPTIONS):
+        await detach_subscription(session, name)
 
 
 async def unconfined_warnings(session: Session) -> list[str]:
