@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from matriarch.common.errors import MatriarchError
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.reasons import Reason
 
 BASE_SCHEDULE = "continuous"
 """The schedule's name in the manifests of PostgreSQL's base backups. Their retention deletes no others."""
+ALREADY_RUNNING = "AlreadyRunning"
+"""The reason while another process stores the changes of the same SQLite file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,3 +31,11 @@ class ContinuousState:
     """Every commit up to this time is in the store. It advances while the database is idle. None if not known yet."""
     failure: Failure | None = None
     """Why the last attempt failed. The next success clears it."""
+
+
+def tablespace_refusal(names: Sequence[str]) -> Refused:
+    return Refused(
+        f"Continuous backups do not support tablespaces, and the server has {', '.join(names)}. No base backup is "
+        "possible while one exists, and `serve` takes one as soon as all are dropped. Scheduled backups continue.",
+        reason=Reason.TABLESPACE_EXISTS,
+    )

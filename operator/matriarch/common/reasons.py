@@ -59,6 +59,8 @@ class Reason(enum.StrEnum):
     TARGET_TOO_EARLY = "TargetTooEarly"  # the recovery target is before the end of the backup
     TARGET_TOO_LATE = "TargetTooLate"  # the recovery target is after the newest archived WAL
     WAL_MISSING = "WalMissing"
+    WAL_NOT_REPLAYABLE = "WalNotReplayable"  # the target is after CREATE TABLESPACE, or a start with minimal WAL
+    TABLESPACE_EXISTS = "TablespaceExists"  # continuous backups cannot take a base backup
     TARGET_NOT_REACHED = "TargetNotReached"  # all archived WAL was replayed without reaching the recovery target
     CANNOT_UNDO = "CannotUndo"  # undo does not support the transaction, or the schema has changed since
     NEEDED_BY_INCREMENT = "NeededByIncrement"  # an incremental backup depends on the backup to be deleted

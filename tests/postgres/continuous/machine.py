@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import pwd
 import signal
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from pathlib import Path
 from time import sleep
@@ -179,6 +180,21 @@ class Project:
     def serve(self, *arguments: str, is_fast: bool = True, patch: str = "") -> Serve:
         self.processes.append(Serve(self, arguments, f"{_FAST if is_fast else ''}{patch}\n{_MAIN}"))
         return self.processes[-1]
+
+    @contextlib.contextmanager
+    def serving_wal(self, directory: Path) -> Iterator[None]:
+        """Run `matriarch wal` as the server's user, who may lack access to this Python."""
+        command = [sys.executable, "-m", "matriarch.cli.main", "wal", "--directory", str(directory)]
+        if self.server.account:
+            subprocess.run(["chown", "-R", "nobody", directory], check=True)
+            reading = [f"--{kind}-caps=+dac_read_search" for kind in ("inh", "ambient")]
+            command = ["setpriv", "--reuid=nobody", *reading, *command]
+        with subprocess.Popen(command, cwd=self.folder, env=self.environment) as wal:
+            try:
+                eventually(directory.with_name(f"{directory.name}.wal.replies").exists, "`matriarch wal` listens")
+                yield
+            finally:
+                wal.terminate()
 
     def store(self, prefix: str = "") -> Store:
         return open_store(StoreSpec(local=LocalStore(path=str(self.store_path / prefix))))

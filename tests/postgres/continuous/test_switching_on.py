@@ -43,8 +43,6 @@ async def test_unsuitable_servers_and_roles_are_refused(new_server):
     assert await refusal_for(server.url("app")) == "PermissionDenied"
     server.sql("CREATE ROLE rdsadmin")
     assert await refusal_for(server.url("app")) == "HostedDatabase"
-    server.sql("SET allow_in_place_tablespaces = on; CREATE TABLESPACE fast LOCATION ''")
-    assert await refusal_for(server.url()) == "BadSpec"
     minimal = new_server(15, "wal_level = minimal\nmax_wal_senders = 0")
     assert await refusal_for(minimal.url()) == "BadSpec"
 
@@ -70,6 +68,10 @@ def test_init_promises_a_minute_only_if_the_server_can_be_archived(new_server, n
         assert result.returncode == 0
         assert ("a minute" in result.stderr) == is_allowed
         assert ("CREATE ROLE" in result.stderr) != is_allowed
+    server.sql("SET allow_in_place_tablespaces = on; CREATE TABLESPACE roomy LOCATION ''")
+    output = new_project(server, BACKUP_CONTINUOUS="true").attempt("init").stderr
+    assert "a minute" not in output
+    assert "roomy" in output
 
 
 def test_init_in_a_clone_names_the_missing_login(new_server, new_project):

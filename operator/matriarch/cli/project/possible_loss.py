@@ -6,6 +6,7 @@ import sys
 
 import typer
 
+from matriarch.backup.continuous import tablespace_refusal
 from matriarch.cli.settings.backup import DEFAULT_SCHEDULE, longest_interval, parse_cron
 from matriarch.cli.settings.project import PROJECT_FILE, Project
 from matriarch.cli.settings.variables import Settings
@@ -37,7 +38,9 @@ async def _find_obstacle(url: str) -> str | None:
     from matriarch.cli.standalone.backups.archived_server import archive_server
 
     try:
-        async with open_live_wal(archive_server(url), StopFlag()):
+        async with open_live_wal(archive_server(url), StopFlag()) as live:
+            if tablespaces := (await live.sample()).tablespaces:
+                raise tablespace_refusal(tablespaces)
             return None
     except MatriarchError as error:
         return printable(f"Continuous backups cannot start yet. {error}")

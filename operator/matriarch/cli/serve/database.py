@@ -31,6 +31,7 @@ class Probe:
     mode: str = "alone"
     closed_by_import: bool = False
     checksum_failures: int = 0
+    tablespaces: tuple[str, ...] = ()  # those outside the data directory
     is_behind: bool = False
     """Whether this is a standby that may lack commits of its primary, so that its backups lack them too."""
     replayed_at: datetime | None = None  # the last commit that it has

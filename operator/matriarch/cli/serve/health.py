@@ -7,6 +7,7 @@ import contextlib
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
+from matriarch.backup.continuous import Failure, tablespace_refusal
 from matriarch.cli.serve import conditions
 from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.conditions import StoreFacts
@@ -77,12 +78,15 @@ class HealthReader:
         is_archived = until is not None and archived_until is not None and archived_until > until
         if is_archived:
             until = archived_until
-        if (state := self.continuous.state) is not None:
-            if state.failure is not None:
-                found.append(Condition("Shipping", "False", state.failure.reason, state.failure.message))
-            if until is not None and state.recovery_point is not None:
-                until = max(until, state.recovery_point)
-        elif policy.continuous:
+        state = self.continuous.state
+        if until is not None and state is not None and state.recovery_point is not None:
+            until = max(until, state.recovery_point)
+        failure = state.failure if state is not None else None
+        if failure is None and probe is not None and probe.tablespaces and (policy.continuous or is_archived):
+            failure = Failure.of(tablespace_refusal(probe.tablespaces))
+        if failure is not None:
+            found.append(Condition("Shipping", "False", failure.reason, failure.message))
+        elif state is None and policy.continuous:
             found += conditions.archive_conditions(contents, policy, now)
 
         key_fault = self.settings.key_watch.fault() if self.settings.key_watch else None

@@ -33,6 +33,8 @@ _SERVER = """
            (SELECT checksum_failures FROM pg_stat_database WHERE datname = current_database()) AS checksum_failures,
            EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT active)
                OR current_setting('synchronous_standby_names') <> '' AS expects_replicas,
+           ARRAY(SELECT spcname::text FROM pg_tablespace
+                 WHERE pg_tablespace_location(oid) !~ '^(pg_tblspc/|$)' ORDER BY 1) AS tablespaces,
            EXISTS (SELECT FROM pg_sequences
                    WHERE schemaname = 'matriarch_import' AND sequencename = 'closed' AND last_value = 1) AS closed,
            (CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_lsn() END)::text AS lsn
@@ -91,6 +93,7 @@ class PostgresDatabase:
             mode="follow" if server["standby"] else mode,
             closed_by_import=server["closed"],
             checksum_failures=server["checksum_failures"] or 0,
+            tablespaces=tuple(server["tablespaces"]),
             is_behind=server["standby"] and (is_disconnected or bool(server["has_unreplayed_wal"])),
             replayed_at=server["replayed_at"],
             replication_faults=replication.faults,

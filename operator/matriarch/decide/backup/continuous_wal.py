@@ -35,6 +35,8 @@ class WalSample:
     snapshot: str
     inserted: int
     flushed: int
+    tablespaces: tuple[str, ...] = ()  # other than the built-in ones; no base backup is possible with one
+    has_outside_tablespace: bool = False  # one that is not in the data directory
 
     @property
     def is_at_boundary(self) -> bool:

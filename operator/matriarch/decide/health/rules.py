@@ -133,6 +133,7 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "ArchivedElsewhere": "Run only one `matriarch serve --continuous` for this server and store.",
     "AlreadyRunning": "Run only one `matriarch serve --continuous` for this file.",
     "WalModeRequired": "Switch the database to WAL mode with `PRAGMA journal_mode = WAL`.",
+    "TablespaceExists": "Move its tables and indexes to pg_default, and drop it.",
     "WalGap": "Wait for the base backup that `serve` takes.",
     "StoreInaccessible": "Correct the store's settings or its Secret. It is then checked again.",
     "StaleDatabase": "Let Matriarch and the application use the same database, then run `matriarch backup`.",

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
-import sys
 from datetime import datetime
 
 import pytest
@@ -238,17 +236,8 @@ def test_directory_is_recovered_without_the_compiled_client(new_server, new_proj
     with (server.data / "postgresql.auto.conf").open("a") as file:
         file.write(f"listen_addresses = '127.0.0.1'\nport = {server.port}\n")
     (server.data / "pg_hba.conf").write_text("host all all 127.0.0.1/32 trust")
-    command = [sys.executable, "-m", "matriarch.cli.main", "wal"]
-    if server.account:  # `wal` runs as the server's user, who may lack access to this Python.
-        subprocess.run(["chown", "-R", "nobody", server.data], check=True)
-        reading = [f"--{kind}-caps=+dac_read_search" for kind in ("inh", "ambient")]
-        command = ["setpriv", "--reuid=nobody", *reading, *command]
-    with subprocess.Popen([*command, "--directory", server.data], cwd=project.folder, env=project.environment) as wal:
-        try:
-            eventually(server.data.with_name("data.wal.replies").exists, "`matriarch wal` listens")
-            server.start()
-        finally:
-            wal.terminate()
+    with project.serving_wal(server.data):
+        server.start()
     assert server.notes() == [1]
 
     # The recovered server has a new timeline.

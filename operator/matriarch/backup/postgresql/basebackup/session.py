@@ -26,6 +26,7 @@ from matriarch.common.reasons import Reason
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.sql.server import ServerFacts, Session, read_server_facts
 
+_TABLESPACES = "pg_tblspc"
 _EVERY = 5.0  # Seconds between polls for a checkpoint.
 # A snapshot's xmax reflects only completed transactions. A later one may have its commit record in the WAL and still be
 # waiting for a synchronous replica. age() counts from the true next XID: the next one that a primary assigns, or the
@@ -46,6 +47,7 @@ class BackupStart:
     segment_size: int  # Bytes per WAL segment.
     segment_blocks: int  # Pages per relation file.
     architecture: str | None
+    tablespaces_changed: int  # The modification time of pg_tblspc.
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +88,7 @@ async def begin(
             # cancel.
             await _await_restartpoint(session, pgdata, init["wal"], waits)
         await reserve(facts.role)
+        tablespaces = await asyncio.to_thread(pgdata.stat, _TABLESPACES)
         start = await retry_on_conflict(
             lambda: session.fetchval("SELECT pg_catalog.pg_backup_start($1, true)::text", label)
         )
@@ -98,6 +101,7 @@ async def begin(
         segment_size=init["wal"],
         segment_blocks=init["blocks"],
         architecture=server_architecture(init["version"]),
+        tablespaces_changed=tablespaces.mtime,
     )
 
 
@@ -163,9 +167,15 @@ async def end(session: Session, begun: BackupStart, pgdata: DataDirectory) -> Ba
             reason=Reason.SOURCE_CHANGED,
         )
     # The tablespace map dates from the start of the backup, so check the directory too.
-    if (row["spcmapfile"] or "").strip() or await asyncio.to_thread(pgdata.names, "pg_tblspc"):
+    if (row["spcmapfile"] or "").strip() or await asyncio.to_thread(pgdata.names, _TABLESPACES):
         raise Refused(
             "A tablespace was created during the backup; tablespaces are not supported.", reason=Reason.BAD_SPEC
+        )
+    # The backup would need the WAL record that created it, which no recovery replays.
+    if (await asyncio.to_thread(pgdata.stat, _TABLESPACES)).mtime != begun.tablespaces_changed:
+        raise Unavailable(
+            "A tablespace existed during the backup, so the backup was aborted. Try again.",
+            reason=Reason.SOURCE_CHANGED,
         )
     return BackupStop(stop_lsn, row["labelfile"], next_xid)
 

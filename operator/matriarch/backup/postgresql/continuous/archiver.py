@@ -14,9 +14,9 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
-from matriarch.backup.continuous import ContinuousState, Failure
+from matriarch.backup.continuous import ContinuousState, Failure, tablespace_refusal
 from matriarch.backup.postgresql.continuous.base_backups import apply_retention, take_base_backup
-from matriarch.backup.postgresql.continuous.copier import Segment, SegmentCopier, require_same_history
+from matriarch.backup.postgresql.continuous.copier import Segment, SegmentCopier, copy_open_commits
 from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
 from matriarch.backup.postgresql.continuous.live_wal import LiveWal, open_live_wal
 from matriarch.backup.postgresql.wal_archive.names import WalName
@@ -29,6 +29,7 @@ from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.continuous_wal import Coverage, is_base_due, retained_wal_limit, slot_position
 from matriarch.decide.restore.recovery_window import BaseBackup
+from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import generations
 from matriarch.repository.crypto.keys import Kek
@@ -48,6 +49,8 @@ _AFTER_GAP = (
     "Times from then until the end of the next base backup cannot be restored; `matriarch verify --recovery` lists "
     "those that can."
 )
+_OPEN_GAP = Failure(_WAL_GAP, f"The archive has a gap. {_AFTER_GAP}")
+_GAP_REASONS = (Reason.WAL_MISSING, ArchiveReason.BAD_SEGMENT, Reason.WAL_NOT_REPLAYABLE)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,6 +112,21 @@ class ServerArchiver:
                 failures = 1 if time.monotonic() - started > _MAX_RETRY_SECONDS else failures + 1
                 longest = _REFUSED_RETRY_SECONDS if isinstance(error, Refused) else _MAX_RETRY_SECONDS
                 await asyncio.sleep(backoff(failures, POLL_SECONDS, longest))
+
+    async def finish(self, stop: StopFlag) -> None:
+        """Archive every commit up to now. `run` keeps the slot meanwhile. Raises MatriarchError."""
+        request = self._request
+        async with open_live_wal(request.server, stop) as live:
+            system = live.facts.system
+            spec = self._claim.spec if self._claim is not None else await request.find_folder(system)
+            folder = ArchiveFolder(spec, request.keys, system, stop)
+            bases = await in_thread(lambda: folder.bases(live.facts.timeline))
+            copier = await copy_open_commits(live, folder, await live.sample()) if bases else None
+            if copier is None or not copier.continues(bases):
+                raise Refused(
+                    f"{folder.store.address} has no base backup that the newest WAL continues.",
+                    reason=Reason.FULL_BACKUP_NEEDED,
+                )
 
     async def _attempt(self) -> None:
         """A task group that fails while it is cancelled raises only the failure, which must not cause a retry."""
@@ -205,7 +223,7 @@ class _Connection:
         self._first_closed = coverage.latest.closed
         self._copier: SegmentCopier | None = None  # until the archive's end is known
         self._sampled = asyncio.Event()
-        self._connected_from = 0
+        self._tablespace_before: int | None = None  # an LSN before which a tablespace that still exists was created
         self._bases: list[BaseBackup] = []
         self._recorded: tuple[int, float] | None = None  # the position and the monotonic time of the last record
 
@@ -230,14 +248,27 @@ class _Connection:
 
     @property
     def _has_base(self) -> bool:
-        return bool(self._bases) and self._bases[0].stop >= self._connected_from
+        return self._copier is not None and self._copier.continues(self._bases)
+
+    @property
+    def _is_paused(self) -> bool:
+        """WAL is of no use without a base backup, and a tablespace prevents one."""
+        return not self._has_base and bool(self._coverage.latest.tablespaces)
+
+    @property
+    def _is_skipping_open_segment(self) -> bool:
+        """A base backup that ended in this segment could not be continued, so it must be closed first."""
+        return self._archived > self._coverage.latest.closed and not self._has_base
 
     async def _watch_server(self) -> None:
         held_from = 0
         try:
             while True:
                 await self._sample()
-                if self._is_switch_due():
+                if self._is_skipping_open_segment and not self._is_paused:
+                    await self._live.force_switch()
+                    await self._sample()
+                elif self._is_switch_due():
                     await self._live.switch(self._coverage.latest)
                     self._progress.switched_at = time.monotonic()
                     await self._sample()
@@ -255,12 +286,13 @@ class _Connection:
         if sample.closed > self._coverage.latest.closed:
             self._progress.switched_at = time.monotonic()
         self._coverage.add(sample)
+        self._tablespace_before = (self._tablespace_before or sample.needs) if sample.has_outside_tablespace else None
         self._sampled.set()
 
     def _is_switch_due(self) -> bool:
         copier = self._copier
         # While uploads fail, the open segment is the safest place for commits: even a restart keeps it.
-        if copier is None or copier.is_behind or self._progress.upload_failure is not None:
+        if copier is None or copier.is_behind or self._progress.upload_failure is not None or self._is_paused:
             return False
         if time.monotonic() - self._progress.switched_at < self._request.interval:
             return False
@@ -295,17 +327,34 @@ class _Connection:
 
     async def _upload_once(self) -> None:
         copier = self._copier or await self._resume()
-        if copier.is_behind:
-            try:
+        try:
+            if copier.is_behind and not self._is_paused:
                 await copier.copy_next()
-            except Refused as error:
-                if error.reason not in (Reason.WAL_MISSING, ArchiveReason.BAD_SEGMENT):
-                    raise
-                self._skip_gap(copier, error)
+            copier.require_replayable()
+            self._require_no_earlier_tablespace(copier)
+        except Refused as error:
+            if error.reason not in _GAP_REASONS:
+                raise
+            self._skip_gap(copier, error)
+        self._follow_tablespaces(copier)
         if self._is_record_due(copier):
             until = await copier.record()
             self._recorded = (copier.archived, time.monotonic())
             self._progress.recovery_point = until or self._progress.recovery_point
+
+    def _require_no_earlier_tablespace(self, copier: SegmentCopier) -> None:
+        """Release 0.7 archived past CREATE TABLESPACE. No base backup can have followed while the tablespace exists."""
+        if self._has_base and self._tablespace_before is not None and copier.archived >= self._tablespace_before:
+            raise Refused("The WAL cannot be replayed beyond CREATE TABLESPACE.", reason=Reason.WAL_NOT_REPLAYABLE)
+
+    def _follow_tablespaces(self, copier: SegmentCopier) -> None:
+        """Store nothing while paused, so that the archive ends with the last commits that can be restored."""
+        progress = self._progress
+        if self._is_paused:
+            copier.skip_to(self._coverage.latest.closed)
+            progress.base_failure = Failure.of(tablespace_refusal(self._coverage.latest.tablespaces))
+        elif progress.base_failure is not None and progress.base_failure.reason == Reason.TABLESPACE_EXISTS:
+            progress.base_failure = _OPEN_GAP if self._bases else None
 
     def _is_record_due(self, copier: SegmentCopier) -> bool:
         if not self._has_base:
@@ -323,16 +372,15 @@ class _Connection:
             await in_thread(lambda: folder.publish(unsent.name, unsent.data))
             self._progress.unsent = None
         end = await in_thread(folder.find_end)
+        copier = SegmentCopier(live, folder, self._coverage)
         if end is not None:
-            await require_same_history(live, folder, end)
+            await copier.continue_archive(end)
         await self._store_history()
         self._bases = await in_thread(lambda: folder.bases(live.facts.timeline))
-        archived = end.last.end if end is not None else self._coverage.latest.closed
-        self._connected_from = end.connected_from if end is not None else archived
+        self._copier = copier
         if self._bases and end is not None and not self._has_base:
-            self._progress.base_failure = Failure(_WAL_GAP, f"The archive has a gap. {_AFTER_GAP}")
-        self._copier = SegmentCopier(live, folder, self._coverage, archived)
-        return self._copier
+            self._progress.base_failure = _OPEN_GAP
+        return copier
 
     async def _store_history(self) -> None:
         """A server that was once promoted or recovered has a history file for its timeline."""
@@ -342,8 +390,8 @@ class _Connection:
             await in_thread(lambda: self._folder.publish(name, content))
 
     def _skip_gap(self, copier: SegmentCopier, cause: Refused) -> None:
-        """The segments after a lost one are of no use, so continue with the open one."""
-        copier.archived = self._connected_from = self._coverage.latest.closed
+        """Leave out the next segment. Those after it are of no use, so continue with the open one."""
+        copier.skip_to(max(copier.archived + SEGMENT_SIZE, self._coverage.latest.closed))
         message = f"{cause} {_AFTER_GAP}"
         self._progress.base_failure = Failure(_WAL_GAP, message)
         self._request.on_warning(_WAL_GAP, message)
@@ -361,16 +409,18 @@ class _Connection:
             failure = self._progress.base_failure
             if failure is not None and failure.reason == _WAL_GAP and self._has_base:  # whichever process took it
                 self._progress.base_failure = None
-            if self._is_base_due():
+            if self._is_base_due(self._copier):
                 await self._take_base_backup()
             elif time.monotonic() - self._progress.retention_at > RETENTION_SECONDS:
                 await self._apply_retention()
 
-    def _is_base_due(self) -> bool:
+    def _is_base_due(self, copier: SegmentCopier) -> bool:
         progress = self._progress
         if progress.upload_failure is not None or self._is_far_behind or time.monotonic() < progress.base_not_before:
             return False
-        return is_base_due(self._bases, self._connected_from, self._archived, datetime.now(UTC))
+        if self._is_paused or self._is_skipping_open_segment:
+            return False
+        return is_base_due(self._bases, copier.connected_from, copier.archived, datetime.now(UTC))
 
     async def _take_base_backup(self) -> None:
         progress = self._progress

@@ -42,7 +42,9 @@ _QUERY_SECONDS = 60.0
 # In this order: the transaction starts, takes its snapshot, and then reads the positions.
 _SAMPLE = """
 SELECT now(), pg_catalog.pg_current_snapshot()::text,
-       pg_catalog.pg_current_wal_insert_lsn(), pg_catalog.pg_current_wal_flush_lsn()
+       pg_catalog.pg_current_wal_insert_lsn(), pg_catalog.pg_current_wal_flush_lsn(),
+       ARRAY(SELECT spcname::text FROM pg_catalog.pg_tablespace WHERE spcname !~ '^pg_' ORDER BY 1),
+       EXISTS (SELECT FROM pg_catalog.pg_tablespace WHERE pg_catalog.pg_tablespace_location(oid) !~ '^(pg_tblspc/|$)')
 """
 # The control file has the old timeline until the first checkpoint after a promotion.
 _FACTS = """
@@ -80,8 +82,9 @@ class LiveWal:
 
     async def sample(self) -> WalSample:
         async with self._turn:
-            ((time, snapshot, inserted, flushed),) = await self._sample.fetch(timeout=_QUERY_SECONDS)
-        return WalSample(time, snapshot, inserted, flushed)
+            (row,) = await self._sample.fetch(timeout=_QUERY_SECONDS)
+        time, snapshot, inserted, flushed, tablespaces, is_outside = row
+        return WalSample(time, snapshot, inserted, flushed, tuple(tablespaces), is_outside)
 
     async def switch(self, sample: WalSample) -> None:
         """Close the segment that was open at `sample`, unless that has happened since."""
@@ -89,6 +92,11 @@ class LiveWal:
             "SELECT pg_catalog.pg_switch_wal() "
             f"WHERE pg_catalog.pg_current_wal_insert_lsn() <= '{format_lsn(sample.needs)}'"
         )
+
+    async def force_switch(self) -> None:
+        """Close the open segment even if it is empty, which takes a commit record."""
+        await self._execute("SELECT pg_catalog.pg_current_xact_id()")
+        await self._execute("SELECT pg_catalog.pg_switch_wal()")
 
     async def create_slot(self, name: str) -> None:
         """The slot is also a lock. Raises Refused (ArchivedElsewhere) if another process has it."""

@@ -22,7 +22,6 @@ _SERVER = """
 SELECT rolname, rolsuper OR rolreplication AS can_create_slots,
        ARRAY(SELECT f FROM unnest($1::text[]) f WHERE NOT pg_catalog.has_function_privilege(f, 'EXECUTE')) AS denied,
        ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles) AS roles,
-       ARRAY(SELECT spcname::text FROM pg_catalog.pg_tablespace WHERE spcname !~ '^pg_') AS tablespaces,
        current_setting('wal_level') AS wal_level,
        current_setting('max_replication_slots')::int AS max_slots,
        (SELECT bytes_per_wal_segment FROM pg_catalog.pg_control_init()) AS segment_size
@@ -52,11 +51,6 @@ async def require_archivable(session: Session, facts: ServerFacts) -> None:
     if server["segment_size"] != SEGMENT_SIZE:
         problem = f"Continuous backups need WAL segments of 16 MiB, not {server['segment_size'] >> 20} MiB."
         raise _refusal(problem, Reason.BAD_SPEC)
-    if server["tablespaces"]:
-        raise _refusal(
-            f"Continuous backups do not support tablespaces, and the server has {', '.join(server['tablespaces'])}.",
-            Reason.BAD_SPEC,
-        )
 
 
 def _require_privileges(server: asyncpg.Record) -> None:

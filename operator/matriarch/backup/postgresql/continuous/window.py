@@ -8,13 +8,14 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 
 from matriarch.backup.postgresql.continuous.folder import good_bases
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
-from matriarch.backup.postgresql.wal_archive.listing import read_file, read_listing
+from matriarch.backup.postgresql.wal_archive.listing import read_listing, read_segment
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of
-from matriarch.backup.postgresql.wal_archive.segment import last_commit
+from matriarch.backup.postgresql.wal_archive.stored_segment import last_replayable_commit
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.decide.restore.pitr import Target
 from matriarch.decide.restore.recovery_window import reach
@@ -73,7 +74,7 @@ def restorable_until(store: Store, keys: tuple[Kek, ...]) -> datetime | None:
     is_recorded = record is not None and record.continues(base.timeline, connected.last)
     if connected.last_segment is not None and not is_recorded:
         with contextlib.suppress(Refused, Corrupt):  # `verify` reports a segment that cannot be read.
-            data = read_file(store, listing.segment(*connected.last_segment), keys, system)
-            if data is not None and (commit := last_commit(data)) is not None:
+            read = partial(read_segment, store, listing, keys, system)
+            if (commit := last_replayable_commit(read, listing.segment(*connected.last_segment).name)) is not None:
                 times.append(commit)
     return max(times)

@@ -13,7 +13,8 @@ from pathlib import Path
 from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.source import RecoverySource
-from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
+from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
+from matriarch.backup.postgresql.wal_archive.guarded_fetcher import GuardedFetcher
 from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes, shell_command
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.common.cancellation import in_thread
@@ -28,7 +29,7 @@ _RESTARTPOINT_POLL = 0.02  # seconds
 _AMPLE_FREE_BYTES = 4 << 30  # More WAL than this is not replayed during one restartpoint.
 
 
-class PlanFetcher(Fetcher):
+class PlanFetcher(GuardedFetcher):
     """Fetch the WAL of a recovery plan, `ahead` segments in advance, and report the progress of its replay."""
 
     waits_for_free_space = False
@@ -60,6 +61,9 @@ class PlanFetcher(Fetcher):
         if result.word == "ok" and "." not in text and tracker.bytes_total:
             tracker.count(min(SEGMENT_SIZE, tracker.bytes_total - tracker.bytes_done))  # The total is an estimate.
         return result
+
+    def explain(self, message: str) -> None:
+        """The replay raises the error itself."""
 
     async def _await_restartpoint(self) -> None:
         """On a small disk, pause the replay while PostgreSQL writes the restartpoint that removes replayed WAL."""

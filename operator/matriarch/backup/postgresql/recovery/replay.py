@@ -99,6 +99,8 @@ async def replay(source: RecoverySource, plan: RecoveryPlan, server: TemporarySe
         has_reached_target = await _run(server, fetcher)
     last_commit = _last_commit(server.log_lines.copy())
     if not has_reached_target:
+        if fetcher.limit is not None and plan.target.kind != "immediate":
+            raise fetcher.limit.refusal(last_commit)
         await _promote_at_end_of_wal(server, plan, fetcher, last_commit)
     end = _find_end(server.data, last_commit)
     if not has_reached_target or plan.target == LATEST:

@@ -48,6 +48,9 @@ def _fetch_error(failure: FetchResult) -> MatriarchError:
         return Unavailable(message, reason=Reason.STORE_UNAVAILABLE)
     if failure.reason == Reason.NO_ROOM:
         return _disk_full()
+    if failure.reason == Reason.WAL_NOT_REPLAYABLE:
+        _segment, _, explanation = failure.text.partition(": ")
+        return Refused(f"{explanation}.", reason=failure.reason)
     if failure.reason in _DAMAGED:
         return Corrupt(f"{message} Choose an earlier target.", reason=Reason.OBJECT_CORRUPT)
     return Refused(message, reason=failure.reason)

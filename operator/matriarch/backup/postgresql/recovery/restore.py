@@ -23,6 +23,7 @@ from matriarch.backup.postgresql.basebackup.exclude import CONTROL
 from matriarch.backup.postgresql.basebackup.file_map import File, FileMap
 from matriarch.backup.postgresql.recovery import file_writer, reuse, settings, standalone
 from matriarch.backup.postgresql.recovery.merge import SourcePack
+from matriarch.backup.postgresql.recovery.own_wal import guard_own_wal
 from matriarch.backup.postgresql.recovery.unpacking import merge_chain, read_packs
 from matriarch.backup.postgresql.subprocesses import data_major
 from matriarch.common.cancellation import StopFlag
@@ -39,6 +40,7 @@ from matriarch.repository import failed_checks
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
+from matriarch.repository.manifest_body import Body
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.stores.base import Store
 
@@ -108,7 +110,7 @@ def restore(request: PhysicalRestoreRequest) -> OpenedManifest:
     reads_everything = request.reuse is None and not request.omitted
     try:
         with failed_checks.recording(request.store, opened.manifest, Depth.READ, is_complete=reads_everything):
-            _fill(request, contents, sources, hash_decrypted=has_failed)
+            _fill(request, opened.body, contents, sources, hash_decrypted=has_failed)
     except OSError as error:
         _empty(request.directory, created)
         raise _write_error(request, error) from error
@@ -192,7 +194,12 @@ def _without_omitted_files(request: PhysicalRestoreRequest, sources: Sequence[So
 
 
 def _fill(
-    request: PhysicalRestoreRequest, contents: FileMap, sources: Sequence[SourcePack], *, hash_decrypted: bool
+    request: PhysicalRestoreRequest,
+    body: Body,
+    contents: FileMap,
+    sources: Sequence[SourcePack],
+    *,
+    hash_decrypted: bool,
 ) -> None:
     root = request.directory
     tracker = request.tracker
@@ -210,6 +217,7 @@ def _fill(
         )
     tracker.step("Finishing")
     _restore_metadata(root, contents)
+    guard_own_wal(root, body)
     recovery = (request.target, request.restore_command, request.timeline)
     with (root / _AUTO_CONF).open("a", encoding="utf-8") as conf:
         major = data_major(root) or 0

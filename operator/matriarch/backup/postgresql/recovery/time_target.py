@@ -2,7 +2,7 @@
 
 PostgreSQL stops before the first commit or abort after the time. DROP DATABASE invalidates the database and deletes its
 files before it commits, so if it is that first commit, the database is already gone. The recovery then stops before the
-drop's first record instead. That state has the same commits.
+drop's first record instead. That state has the same commits. The same goes for a record that cannot be replayed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.records import Record, read_records, transaction_time
 from matriarch.backup.postgresql.wal_archive.restorable import base_of
+from matriarch.backup.postgresql.wal_archive.unreplayable import as_unreplayable
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
@@ -33,9 +34,10 @@ _SHARED_CATALOG = struct.pack("=II", 1664, 0)  # the tablespace pg_global, and n
 class AfterLastCommit:
     """What follows the last transaction that ended by the target time."""
 
-    drop_lsn: int | None
-    """The first record of a DROP DATABASE, if one comes before the next end of a transaction."""
+    stop_lsn: int | None
+    """The first record that drops a database or cannot be replayed, if one precedes the next end of a transaction."""
     has_later_commit: bool
+    """Also true if WAL that cannot be replayed follows a commit at the very time, so that no commit is missing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,24 +52,34 @@ def refine_time_target(plan: RecoveryPlan, wal: WalRepository, stop: StopFlag) -
     time = datetime.fromisoformat(plan.target.value)
     segments = _Segments(plan, wal, stop)
     first = segments.last_begun_by(time)
-    after = after_last_commit(read_records(first * SEGMENT_SIZE, segments.starting_at(first)), time)
+    records = read_records(first * SEGMENT_SIZE, segments.starting_at(first))
+    after = after_last_commit(records, time, since=base_of(plan.opened.body).stop)
     if not after.has_later_commit and plan.whole is None:
         return RefinedTarget(plan.target)  # Commits may be missing, so the recovery must fail.
-    if after.drop_lsn is not None and after.drop_lsn >= base_of(plan.opened.body).stop:
-        return RefinedTarget(Target("lsn", format_lsn(after.drop_lsn)))
+    if after.stop_lsn is not None:
+        return RefinedTarget(Target("lsn", format_lsn(after.stop_lsn)))
     return RefinedTarget(plan.target, is_end_of_wal=not after.has_later_commit and segments.has_read_last)
 
 
-def after_last_commit(records: Iterable[Record], time: datetime) -> AfterLastCommit:
-    drop_lsn = None
+def after_last_commit(records: Iterable[Record], time: datetime, *, since: int) -> AfterLastCommit:
+    """A recovery cannot stop before the LSN `since`."""
+    stop_lsn = None
+    last_end = None
     for record in records:
         if record.ends_transaction:
-            if transaction_time(record.data) > time:
-                return AfterLastCommit(drop_lsn, has_later_commit=True)
-            drop_lsn = None
-        elif drop_lsn is None and _may_drop_database(record):
-            drop_lsn = record.lsn
-    return AfterLastCommit(drop_lsn, has_later_commit=False)
+            last_end = transaction_time(record.data)
+            if last_end > time:
+                return AfterLastCommit(stop_lsn, has_later_commit=True)
+            stop_lsn = None
+        elif record.lsn < since:
+            continue
+        elif as_unreplayable(record):
+            stop_lsn = stop_lsn or record.lsn
+            if last_end == time:
+                return AfterLastCommit(stop_lsn, has_later_commit=True)
+        elif stop_lsn is None and _may_drop_database(record):
+            stop_lsn = record.lsn
+    return AfterLastCommit(stop_lsn, has_later_commit=False)
 
 
 def _may_drop_database(record: Record) -> bool:

@@ -80,9 +80,9 @@ def first_invalid_record(name: WalName, data: bytes | bytearray) -> int | None:
             if remaining or not record_start:
                 continue
 
-            info, manager, checksum = _RECORD_HEADER.unpack_from(record)
-            if checksum != _checksum(record):
+            if not has_valid_checksum(record):
                 return record_start
+            info, manager, _ = _RECORD_HEADER.unpack_from(record)
             if (info, manager) == _SWITCH:
                 return None
     return None
@@ -101,6 +101,7 @@ def _ends_previous_switch(data: bytes | bytearray) -> bool:
     return 0 < continued < _RECORD_HEADER.size and not any(data[_FIRST_PAGE_HEADER_SIZE + continued : PAGE_SIZE])
 
 
-def _checksum(record: bytearray) -> int:
-    body = record[_RECORD_HEADER.size :]
-    return int(google_crc32c.value(bytes(body + record[:_CHECKSUM_OFFSET])))
+def has_valid_checksum(record: bytes | bytearray) -> bool:
+    _, _, checksum = _RECORD_HEADER.unpack_from(record)
+    covered = b"".join((record[_RECORD_HEADER.size :], record[:_CHECKSUM_OFFSET]))
+    return bool(google_crc32c.value(covered) == checksum)

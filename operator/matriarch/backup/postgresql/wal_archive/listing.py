@@ -151,6 +151,13 @@ def read_file(store: Store, stored: ArchivedFile, keys: tuple[Kek, ...], system:
     return open_reader(store, keys if encrypted else (), system).get(stored.name)
 
 
+def read_segment(store: Store, listing: Listing, keys: tuple[Kek, ...], system: int, name: WalName) -> bytes | None:
+    """Like `read_file`, but return None if the segment is not listed."""
+    if not listing.has_segment(name.text):
+        return None
+    return read_file(store, listing.segment(name.timeline, name.start // SEGMENT_SIZE), keys, system)
+
+
 def open_reader(store: Store, keys: tuple[Kek, ...], system: int) -> WalRepository:
     cluster = ClusterIdentity(namespace="", name="", uid="")
     return WalRepository(store, Keyring(keys, time.time), system=system, cluster=cluster)

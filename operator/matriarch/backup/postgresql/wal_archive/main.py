@@ -130,7 +130,13 @@ async def _await_data_replaced(folder: WalDirectory) -> None:
         await asyncio.sleep(_DATA_EVERY)
 
 
-async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None, *, pipes: bool = False) -> None:
+async def amain(
+    config: ArchiveConfig,
+    keys: tuple[Kek, ...] | None = None,
+    *,
+    pipes: bool = False,
+    fetcher_class: type[Fetcher] = Fetcher,
+) -> None:
     """Run until the process is signalled, its parent exits or the data is replaced. For `keys`, see
     `open_wal_repository`. `pipes` also serves a machine without the compiled client.
     """
@@ -151,7 +157,8 @@ async def amain(config: ArchiveConfig, keys: tuple[Kek, ...] | None = None, *, p
             leads=config.leads,
             patience=config.patience,
         )
-    new_fetcher = ArchiveFollower if config.mode == "follow" else partial(Fetcher, pg_wal=Path(config.pgdata, "pg_wal"))
+    pg_wal = Path(config.pgdata, "pg_wal")
+    new_fetcher = ArchiveFollower if config.mode == "follow" else partial(fetcher_class, pg_wal=pg_wal)
     fetcher = new_fetcher(
         lambda: open_wal_repository(config, folder.own_system(), stop, keys),
         folder.own_system,

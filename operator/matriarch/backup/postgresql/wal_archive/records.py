@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE
 
-_PAGE_HEADER = struct.Struct("=8xQI")  # address, and the remaining length of a record from the previous page
+_PAGE_HEADER = struct.Struct("=2xH4xQI")  # flags, address, and the remaining length of a record from the previous page
+_LONG_HEADER_FLAG = 0x0002
 _SHORT_PAGE_HEADER_BYTES = 24
 _LONG_PAGE_HEADER_BYTES = 40  # on a segment's first page
 _LENGTH = struct.Struct("=I")
@@ -41,22 +42,36 @@ class Record(NamedTuple):
         return self.manager == _TRANSACTION_MANAGER and self.operation in _TRANSACTION_ENDS
 
 
-def transaction_time(record: bytes) -> datetime:
-    """Return the time in a commit or abort record."""
+def main_data(record: bytes) -> bytes:
+    """Return what follows the headers of a record that refers to no block."""
     at = _RECORD_HEADER_BYTES
     while record[at] < 254:
         at += _FIELD_SIZES[record[at]]
-    (microseconds,) = struct.unpack_from("=q", record, at + _FIELD_SIZES[record[at]])
+    return record[at + _FIELD_SIZES[record[at]] :]
+
+
+def transaction_time(record: bytes) -> datetime:
+    """Return the time in a commit or abort record."""
+    (microseconds,) = struct.unpack_from("=q", main_data(record))
     return _EPOCH + timedelta(microseconds=microseconds)
 
 
 def read_records(start: int, segments: Iterable[bytes]) -> Iterator[Record]:
     """Yield the whole records of the segments, of which the first begins at the LSN `start`."""
+    return records_on_pages(_pages(start, segments))
+
+
+def records_on_pages(pages: Iterable[tuple[int, bytes]]) -> Iterator[Record]:
+    """Yield the records that lie wholly on these pages, which come in order, each with its LSN."""
+    next_page_lsn = 0
     begun_lsn = 0
     begun = bytearray()  # the part of a record on the previous pages
-    for page_lsn, page in _pages(start, segments):
-        at = _SHORT_PAGE_HEADER_BYTES if page_lsn % SEGMENT_SIZE else _LONG_PAGE_HEADER_BYTES
-        _, remaining = _PAGE_HEADER.unpack_from(page)
+    for page_lsn, page in pages:
+        if page_lsn != next_page_lsn:
+            begun.clear()
+        next_page_lsn = page_lsn + PAGE_SIZE
+        flags, _, remaining = _PAGE_HEADER.unpack_from(page)
+        at = _LONG_PAGE_HEADER_BYTES if flags & _LONG_HEADER_FLAG else _SHORT_PAGE_HEADER_BYTES
         if remaining and begun:
             begun += page[at : at + remaining]
         if at + remaining > PAGE_SIZE:
@@ -82,7 +97,7 @@ def _pages(start: int, segments: Iterable[bytes]) -> Iterator[tuple[int, bytes]]
     for index, segment in enumerate(segments):
         for offset in range(0, SEGMENT_SIZE, PAGE_SIZE):
             lsn = start + index * SEGMENT_SIZE + offset
-            address, _ = _PAGE_HEADER.unpack_from(segment, offset)
+            _, address, _ = _PAGE_HEADER.unpack_from(segment, offset)
             if address != lsn:
                 break
             yield lsn, segment[offset : offset + PAGE_SIZE]

@@ -18,10 +18,10 @@ from matriarch.backup.postgresql.wal_archive.listing import (
     Listing,
     histories,
     name_in_key,
-    read_file,
     read_listing,
+    read_segment,
 )
-from matriarch.backup.postgresql.wal_archive.segment import last_commit
+from matriarch.backup.postgresql.wal_archive.stored_segment import last_replayable_commit
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Archive, CoveringPosition, Route, Target, route
@@ -211,12 +211,13 @@ def _end_at_commits(
     The upload is later than that commit by as long as the store was unavailable.
     """
     idle = find_idle_record(store, keys, system)
+    read = partial(read_segment, store, listing, keys, system)
 
     @cache
     def commit_time(segment: tuple[int, int] | None) -> datetime | None:
         with contextlib.suppress(MatriarchError):  # `verify` reports a segment that cannot be read.
-            if segment is not None and (data := read_file(store, listing.segment(*segment), keys, system)):
-                return last_commit(data)
+            if segment is not None:
+                return last_replayable_commit(read, listing.segment(*segment).name)
         return None
 
     def end_time(reach: RecoveryRange) -> datetime:

@@ -157,8 +157,7 @@ async def _plan_with(
     own = next((archive for archive in archives if archive.system == system), None)
     if own is not None and await _may_lack_commits(access, own, databases, time, is_requested=is_requested):
         caught_up = await archive_recent_commits(access, own, url)
-    if caught_up is not None and own is not None:
-        # The archive may have a gap, so its new end is read from the store.
+        # The archive may have a gap, or have got only some of the commits, so its new end is read from the store.
         until = await in_thread(lambda: restorable_until(access.open_folder(own.folder), own.keys))
         archives = [replace(own, until=until or own.until), *(archive for archive in archives if archive is not own)]
 

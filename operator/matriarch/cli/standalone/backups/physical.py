@@ -14,6 +14,7 @@ from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, early_end_me
 from matriarch.backup.postgresql.recovery.time_target import refine_time_target
 from matriarch.backup.postgresql.wal_archive import main as archive
 from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.guarded_fetcher import GuardedFetcher
 from matriarch.backup.postgresql.wal_archive.listing import open_reader
 from matriarch.backup.postgresql.wal_archive.pipe_server import shell_command
 from matriarch.backup.postgresql.wal_archive.restorable import (
@@ -215,7 +216,7 @@ def serve_wal(options: StoreOptions, directory: Path, socket: Path | None) -> No
     access.call(lambda: archive.open_wal_repository(config, system, access.stop, keys), "inspecting the WAL archive")
     note(f"start PostgreSQL in {directory} now; stop this command with Ctrl-C once it accepts writes")
     try:
-        terminal.run(archive.amain(config, keys, pipes=True))
+        terminal.run(archive.amain(config, keys, pipes=True, fetcher_class=GuardedFetcher))
     finally:
         shutil.rmtree(config.spool, ignore_errors=True)
         Path(config.socket).unlink(missing_ok=True)
