@@ -1,6 +1,7 @@
 """`serve --continuous`, and the commands that read what it stores."""
 
 import json
+import re
 import secrets
 import shutil
 from contextlib import closing
@@ -69,6 +70,7 @@ def test_mistake_is_undone_and_protection_continues(served):
         wait("the restored state", lambda: stored(project.folder) > count, timeout=60, show=server.log.read_text)
         execute(project.database, f"PRAGMA busy_timeout = 30000; {INSERT}")  # The shutdown stores it.
     assert "ContinuousBackupFailed" not in server.log.read_text()
+    assert "LastCommitsStored" in server.log.read_text()
     project.database.unlink()
     project.json("restore", "--to", URL)
     assert notes(project.database) == 4
@@ -311,3 +313,16 @@ def test_release_0_6_reads_a_store_with_chains(project, times, tmp_path_factory)
     release.json("backup", "--url", URL, *options)
     assert release.json("expire", "--keep-count", "2", *options)["deleted"] == []
     assert project.json("restore", "--to", "file:b.db", "--target-time", times[1])["rows"] == 4
+
+
+def test_stop_reports_commits_that_it_cannot_store(served):
+    project = served
+    with serving(project.folder, URL, "--continuous", exit_code=1, **EVERY_SECOND) as server:
+        wait("the chain", lambda: stored(project.folder), timeout=60, show=server.log.read_text)
+        write_and_wait(project, server, INSERT)
+        (project.folder / "backups").rename(project.folder / "unmounted")
+        (project.folder / "backups").touch()
+        execute(project.database, f"PRAGMA busy_timeout = 30000; {INSERT}")
+        unsaved = datetime.now(UTC)
+    (line,) = (line for line in server.log.read_text().splitlines() if " LastCommitsNotStored: " in line)
+    assert datetime.fromisoformat(re.findall(r"\d{4}-\S+Z", line)[1]) < unsaved

@@ -53,5 +53,9 @@ def test_the_systemd_unit(tmp_path):
     unit = run("serve", "--systemd", "--allow-restore").stdout
     assert f"WorkingDirectory={tmp_path}\n" in unit
     assert " --allow-restore\n" in unit
+    Path("matriarch.env").write_text("DATABASE_URL=postgresql://app@localhost/shop")
+    unit = run("serve", "--systemd").stdout
+    stopped_later = " ".join(line.removeprefix("After=") for line in unit.splitlines() if line.startswith("After="))
+    assert {"postgresql.service", "postgresql-17.service", "docker.service"} <= set(stopped_later.split())
     Path("shop.service").write_text(unit)
     subprocess.run(["systemd-analyze", "verify", "./shop.service"], check=True, timeout=60)

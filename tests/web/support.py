@@ -92,7 +92,9 @@ def serve_arguments(folder: Path, *options: str, **variables: str) -> dict[str, 
 
 
 @contextmanager
-def serving(folder: Path, url: str, *options: str, has_token: bool = True, **variables: str) -> Iterator[Server]:
+def serving(
+    folder: Path, url: str, *options: str, has_token: bool = True, exit_code: int = 0, **variables: str
+) -> Iterator[Server]:
     server = Server(free_port("127.0.0.1"), folder / "serve.log", TOKEN if has_token else None)
     if has_token:
         options = (*token_option(folder), *options)
@@ -107,7 +109,7 @@ def serving(folder: Path, url: str, *options: str, has_token: bool = True, **var
     finally:
         process.terminate()
         code = process.wait(timeout=60)
-    assert code == 0, server.log.read_text()
+    assert code == exit_code, server.log.read_text()
     assert "Traceback" not in server.log.read_text()
 
 

@@ -153,10 +153,19 @@ def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str]) 
         if not defined.get(variable):
             note(printable(f"In .env, set {variable} to {description}."))
     note('A failure loses up to 24 hours. With BACKUP_CONTINUOUS: "true" in its environment, about a minute.')
+    writers = ", ".join(_writers(stack, settings)) or "your application"
+    note(printable(f"Then add {name} to depends_on of {writers}, so that it stops later and stores the last commits."))
     note(
         f"Start it with `docker compose up --detach {name}`, and check it with `docker compose run --rm {name} status`."
     )
     note("`docker compose down --volumes` deletes these backups too, so give the service a bucket: BACKUP_S3_BUCKET.\n")
+
+
+def _writers(stack: list[Service], settings: Mapping[str, Any]) -> list[str]:
+    """Return the services that mount the SQLite file's volume, or else those that have a database's settings."""
+    if volumes := {mount.partition(":")[0] for mount in settings.get("volumes", ())}:
+        return [service.name for service in stack if volumes & set(service.volumes.values())]
+    return [service.name for service in stack if not service.postgres and find_settings(service.environment)]
 
 
 def _required(variable: str) -> str:

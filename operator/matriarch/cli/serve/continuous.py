@@ -7,16 +7,19 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Protocol
 
-from matriarch.backup.continuous import ContinuousState, Failure
+from matriarch.backup.continuous import ALREADY_RUNNING, ContinuousState, Failure
 from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.database import Database
 from matriarch.cli.serve.settings import Settings
 from matriarch.common.errors import MatriarchError
+from matriarch.decide.objects import rfc3339
 
 POLL_SECONDS = 1.0
 RESTART_SECONDS = 30.0
+FINISH_SECONDS = 8.0  # Compose kills a container 10 seconds after SIGTERM.
 
 log = logging.getLogger(__name__)
 
@@ -30,6 +33,9 @@ class Worker(Protocol):
 
     async def run(self) -> None:
         """Run until cancelled. If it raises, the error becomes the failure, and it is called again later."""
+
+    async def finish(self) -> None:
+        """Store every commit up to now, while `run` continues. Raises MatriarchError. The caller sets a timeout."""
 
 
 def _create_worker(settings: Settings, database: Database, backups: Backups) -> Worker:
@@ -75,6 +81,39 @@ class ContinuousBackup:
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+
+    async def finish(self) -> bool:
+        """Store the last commits before the process ends. Report the outcome in time, and return whether it is good."""
+        if self._worker is None or (self._crash is not None and self._crash.reason == ALREADY_RUNNING):
+            return True
+        subject = f"Database/{self._database.name}"
+        record = self._backups.operations.record
+        requested = datetime.now(UTC)
+        if (cause := await self._try_to_finish(self._worker)) is None:
+            record(subject, "LastCommitsStored", f"Every commit up to {rfc3339(requested)} is stored.")
+            return True
+        if (point := self._worker.state.recovery_point) is not None:
+            safe = f"Commits up to {rfc3339(point)} are safe."
+        else:
+            safe = "`matriarch status` shows the time up to which commits are safe."
+        message = (
+            f"A store may lack the last commits. {cause.rstrip('.')}. {safe} Before you give up this database, run "
+            "`matriarch backup`."
+        )
+        record(subject, "LastCommitsNotStored", message, warning=True)
+        return False
+
+    async def _try_to_finish(self, worker: Worker) -> str | None:
+        """Return why it failed. A task that waits for a silent store or server may take long to be cancelled."""
+        task = asyncio.create_task(worker.finish())
+        await asyncio.wait([task], timeout=FINISH_SECONDS)
+        if task.cancel():
+            return f"The store or the database did not finish within {FINISH_SECONDS:g} seconds."
+        try:
+            task.result()
+        except MatriarchError as error:
+            return str(error)
+        return None
 
     async def _keep_running(self, worker: Worker) -> None:
         while True:

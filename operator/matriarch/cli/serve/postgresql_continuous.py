@@ -16,8 +16,8 @@ from matriarch.cli.serve.settings import Settings
 from matriarch.cli.standalone.backups.archived_server import archive_server
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup, identify
 from matriarch.cli.standalone.context import STORE_OUTAGE
-from matriarch.common.cancellation import together
-from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.cancellation import StopFlag, together
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
@@ -65,6 +65,19 @@ class PostgresWorker:
     async def run(self) -> None:
         self._record("ContinuousBackupScope", _SCOPE)
         await together(self._check_this_machine(), *(each.run() for each in self._archivers))
+
+    async def finish(self) -> None:
+        """A store that fails must not keep the commits out of the others."""
+        stop = StopFlag()
+        try:
+            errors = await asyncio.gather(*(each.finish(stop) for each in self._archivers), return_exceptions=True)
+        finally:
+            stop.set()
+        for store, error in zip(self._backups.stores, errors, strict=True):
+            if isinstance(error, MatriarchError):
+                raise Unavailable(self._backups.labelled(store, str(error))) from error
+            if error is not None:
+                raise error
 
     def _record(self, reason: str, message: str, *, warning: bool = False) -> None:
         self._backups.invalidate()

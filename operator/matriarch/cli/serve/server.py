@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import sys
+import threading
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from matriarch.cli import terminal
 from matriarch.cli.serve.access import Access
@@ -21,7 +23,7 @@ from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.context import create_directory
 from matriarch.cli.standalone.insights import history_path, open_source
-from matriarch.cli.terminal import note, printable
+from matriarch.cli.terminal import Exit, note, printable
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.plural import counted
@@ -30,16 +32,18 @@ from matriarch.reports.health import Assessment
 from matriarch.web.routes import OPEN_ON_LOOPBACK
 
 SAMPLE_SECONDS = 10.0
+_EXIT_SECONDS = 1.0  # for cleaning up, after the last commits could not be stored
 
 log = logging.getLogger(__name__)
 
 
 def run(settings: Settings, port: int, token: str | None) -> None:
-    """Serve until Ctrl-C or SIGTERM, which cancels a running backup or restore."""
-    terminal.run(_serve(settings, port, token))
+    """Serve until Ctrl-C or SIGTERM, which cancels a running backup or restore, and stores the last commits."""
+    if not terminal.run(_serve(settings, port, token)):
+        raise SystemExit(Exit.DEGRADED)
 
 
-async def _serve(settings: Settings, port: int, token: str | None) -> None:
+async def _serve(settings: Settings, port: int, token: str | None) -> bool:
     for spec in settings.stores:
         create_directory(spec)
     async with local_backend(settings) as backend:
@@ -49,8 +53,25 @@ async def _serve(settings: Settings, port: int, token: str | None) -> None:
         async with serving(app, port) as bound, backend.continuous.running():
             announcement.save(settings.url, bound)
             _announce(settings, backend, bound, access)
-            await run_schedule(backend.repository, settings.backups, backend.name)
-            await asyncio.Event().wait()
+            with suppress(asyncio.CancelledError):
+                await run_schedule(backend.repository, settings.backups, backend.name)
+                await asyncio.Event().wait()
+            is_stored = await _stop(backend)
+    return is_stored
+
+
+async def _stop(backend: LocalBackend) -> bool:
+    """Return False if the continuous backup may lack the last commits."""
+    cancelling = asyncio.create_task(backend.repository.close())
+    is_stored = await backend.continuous.finish()
+    running = backend.repository.operations.running
+    # Threads may wait for a silent store for minutes. Only a restore has to clean up; a backup can be killed.
+    if not is_stored and (running is None or running.kind != "Restore"):
+        timer = threading.Timer(_EXIT_SECONDS, os._exit, [Exit.DEGRADED])
+        timer.daemon = True
+        timer.start()
+    await cancelling
+    return is_stored
 
 
 @asynccontextmanager

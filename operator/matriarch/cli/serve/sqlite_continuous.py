@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from functools import cache, partial
 from pathlib import Path
 
-from matriarch.backup.continuous import ContinuousState, Failure
+from matriarch.backup.continuous import ALREADY_RUNNING, ContinuousState, Failure
 from matriarch.backup.sqlite.pages.shipper import (
     FINAL_ROUND_SECONDS,
     STORE_OUTAGE,
@@ -28,15 +28,16 @@ from matriarch.cli.serve.settings import Settings
 from matriarch.cli.serve.store_reader import StoreReader
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup
 from matriarch.common.backoff import backoff
-from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.database_url import sqlite_path
-from matriarch.common.errors import Refused
+from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.folder_owner import open_descriptor
 from matriarch.common.reasons import Reason
 from matriarch.repository.generations import OpenStore
 from matriarch.repository.stores.factory import open_store
 
 POLL_SECONDS = 0.5
+_JOIN_SECONDS = 0.05
 BASE_DELAY = 3.0  # seconds; the schedule may be about to take a backup, or the shipper to find one
 FIRST_RETRY_DELAY = 10.0  # seconds
 MAX_RETRY_DELAY = 600.0  # seconds
@@ -52,6 +53,7 @@ class PagesWorker:
         self._backups = backups
         self._path = sqlite_path(settings.url)
         self._shippers: dict[StoreReader, Shipper] = {}
+        self._threads: list[threading.Thread] = []
         self._base_failures: dict[StoreReader, Failure] = {}
 
     @property
@@ -80,23 +82,28 @@ class PagesWorker:
                 for store in stores
             }
             # These run for good, so they must not occupy the event loop's few threads.
-            threads = [threading.Thread(target=shipper.run, daemon=True) for shipper in self._shippers.values()]
-            for thread in threads:
+            self._threads = [threading.Thread(target=shipper.run, daemon=True) for shipper in self._shippers.values()]
+            for thread in self._threads:
                 thread.start()
             try:
                 await asyncio.gather(*(self._provide_bases(*pair) for pair in self._shippers.items()))
             finally:
-                await in_thread(lambda: self._finish(threads, stop))
+                stop.set()  # so that there is no further round
+                with contextlib.suppress(TimeoutError):
+                    await asyncio.wait_for(self._end_shippers(), FINAL_ROUND_SECONDS)
 
-    def _finish(self, threads: list[threading.Thread], stop: StopFlag) -> None:
+    async def finish(self) -> None:
+        requested = datetime.now(UTC)
+        await self._end_shippers()
+        state = self.state
+        if state.recovery_point is None or state.recovery_point < requested:
+            raise Unavailable(state.failure.message if state.failure else "A store has no backup to build on yet.")
+
+    async def _end_shippers(self) -> None:
         for shipper in self._shippers.values():
             shipper.finish()
-        deadline = time.monotonic() + FINAL_ROUND_SECONDS
-        for thread in threads:
-            thread.join(max(0.0, deadline - time.monotonic()))
-        stop.set()
-        for thread in threads:
-            thread.join(FINAL_ROUND_SECONDS)
+        while any(thread.is_alive() for thread in self._threads):  # noqa: ASYNC110 - joining could not be cancelled
+            await asyncio.sleep(_JOIN_SECONDS)
 
     def _connect(self, store: StoreReader, open_folder: OpenStore) -> Destination:
         folder = asyncio.run(folder_for_backup(store.spec, open_folder, self._settings.url))
@@ -146,7 +153,7 @@ def _only_writer(database: Path) -> Iterator[None]:
             raise Refused(
                 f"Another `matriarch serve --continuous` stores the changes of {database}. This one takes over when "
                 "that one stops.",
-                reason="AlreadyRunning",
+                reason=ALREADY_RUNNING,
             ) from None
         except OSError:
             pass

@@ -12,6 +12,7 @@ from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.token_file import read_token
 from matriarch.cli.settings.project import PROJECT_FILE, Project
 from matriarch.cli.terminal import usage, warn
+from matriarch.common.database_url import is_sqlite_url
 
 
 def project_unit(options: ServeOptions) -> str:
@@ -45,7 +46,11 @@ def project_unit(options: ServeOptions) -> str:
         "ExecStart": f"{_quote(sys.executable)} -P -m matriarch.cli.main serve --port {options.port}{flags}",
     }
     lines = (line.partition("=") for line in Path(__file__).with_name("matriarch.service").read_text().splitlines())
-    return "\n".join(name + sign + values.get(name, value).replace("%", "%%") for name, sign, value in lines)
+    unit = "\n".join(name + sign + values.get(name, value).replace("%", "%%") for name, sign, value in lines)
+    database = project.saved_database()
+    if database is not None and not is_sqlite_url(database.url):  # The server may run in a container.
+        unit = unit.replace(" postgresql.service", " postgresql.service docker.service")
+    return unit
 
 
 def _quote(text: str) -> str:

@@ -288,7 +288,7 @@ def test_segments_of_an_unfinished_transaction_do_not_move_the_recovery_point(ne
         COMMIT
     """)[-1]
     eventually(lambda: len(read_listing(project.store()).segments) >= segments + 2, "the full segments are archived")
-    serve.stop()
+    serve.kill()  # A stop would archive the commit.
 
     assert restorable_until(project.store(), (KEY,)) < datetime.fromisoformat(committed)
     other = new_server(15, has_shop=False)

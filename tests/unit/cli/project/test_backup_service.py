@@ -71,6 +71,15 @@ def test_the_service_mounts_the_volume_of_a_sqlite_file():
     assert service["volumes"] == ["data:/data", "matriarch-backups:/backups"]
 
 
+@pytest.mark.parametrize(
+    "compose", [SQLITE, POSTGRESQL + "  app: {image: shop, environment: [DATABASE_URL=postgresql://app@db:6543/first]}"]
+)
+def test_the_application_is_named_as_the_service_to_stop_first(compose):
+    Path("compose.yaml").write_text(compose)
+    (advice,) = (line for line in run("init", code=Exit.USAGE).stderr.splitlines() if "depends_on" in line)
+    assert " app," in advice
+
+
 def test_a_file_that_no_variable_names_is_given_by_its_path_in_the_container():
     compose = "services: {app: {image: notes, volumes: ['data:/var/lib/notes']}}"
     assert printed_services(compose) == {}

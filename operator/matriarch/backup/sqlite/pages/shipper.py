@@ -106,7 +106,7 @@ class Shipper:
                 delay = self._interval if self.has_chain else BASE_POLL_SECONDS
             next_round = start + delay if self._pending else max(start + delay, self._next_scan)
             self._finishing.wait(next_round - time.monotonic())
-        if self.has_chain and not self._stop.is_set():
+        if not self._stop.is_set():
             self._next_idle_record = -math.inf
             self._attempt()  # An orderly shutdown loses nothing.
         self.close()
