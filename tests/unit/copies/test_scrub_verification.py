@@ -246,3 +246,21 @@ def test_scrub_fails_on_duplicated_names(kept, script):
 )
 def test_scrub_accepts_values_that_recur_by_chance_or_on_purpose(schema, script):
     assert check(schema, script).remaining_in
+
+
+@pytest.mark.parametrize(
+    ("login", "email", "is_accepted"),
+    [("user123", "'user' || id", True), ("User_123", "'user_' || id", True), ("jane123", "login", False)],
+)
+def test_generated_pseudonyms_and_placeholder_domains_are_no_leak(login, email, is_accepted):
+    schema = f"""
+        CREATE TABLE site (domain); INSERT INTO site VALUES ('example.com');
+        CREATE TABLE account (id INTEGER PRIMARY KEY, login, email);
+        INSERT INTO account VALUES (7, '{login}', 'ann@real.example'), (123, 'bob', 'bob@real.example');
+    """
+    script = f"""
+        UPDATE account SET email = {email} || '@example.com', login = 'person' || id;
+        UPDATE site SET domain = 'localhost';
+    """
+    with contextlib.nullcontext() if is_accepted else pytest.raises(Refused):
+        assert check(schema, script).sampled_values > 0

@@ -24,6 +24,8 @@ _ADDRESS = re.compile(r"(?<![\w.+-])[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+")
 # Text that ends in a letter or digit, and perhaps a dot, is part of an address that follows it directly.
 _ADDRESS_START = re.compile(r"[a-z0-9]\.?\Z")
 _DATE_OR_AMOUNT = re.compile(r"\d{4}-\d\d-\d\d(?:[t ][\d:.+z -]*)?|-?\d+\.\d+")
+_PLACEHOLDER_DOMAIN = re.compile(r"(?:https?://)?(?:www\.)?example\.(?:com|net|org)/?")  # as in Django's default site
+_NUMBERED_NAME = re.compile(r"(?P<name>[a-z]+) ?\d+")
 # An element of JSON, an array, a composite value or an hstore. Unlike a parser, this accepts truncated text.
 _ELEMENT = re.compile(r'"(?P<quoted>(?:[^"\\]|\\.)*)"(?P<is_key>\s*(?::|=>))?|(?P<bare>[^\s"{}\[\](),:]+)')
 
@@ -42,6 +44,11 @@ class Value:
     def is_plain_text(self) -> bool:
         return self.address is None and all(word.isalpha() for word in self.words)
 
+    def is_pseudonym_in(self, script: str) -> bool:
+        """Return whether the script may generate this value, as 'user' || id generates a real login user123."""
+        numbered = _NUMBERED_NAME.fullmatch(" ".join(self.words))
+        return numbered is not None and re.search(rf"'{numbered['name']}[ _.-]?['%]", script) is not None
+
 
 def distinctive_values(text: str) -> list[Value]:
     """Return the email addresses in a field, followed by the field itself or by its elements."""
@@ -57,9 +64,13 @@ def distinctive_values(text: str) -> list[Value]:
         size = len("".join(words).encode())
         if words and part in addresses:
             values.append(Value(words, address=part, is_whole_field=part == field_text))
-        elif _MIN_BYTES <= size <= _MAX_BYTES and not _DATE_OR_AMOUNT.fullmatch(part):
+        elif _MIN_BYTES <= size <= _MAX_BYTES and not _is_impersonal(part):
             values.append(Value(words, address=None, is_whole_field=part == field_text))
     return list(dict.fromkeys(values))
+
+
+def _is_impersonal(text: str) -> bool:
+    return bool(_DATE_OR_AMOUNT.fullmatch(text) or _PLACEHOLDER_DOMAIN.fullmatch(text))
 
 
 class ValueIndex:

@@ -109,6 +109,10 @@ class Evidence:
             reason=Reason.VERIFICATION_FAILED,
         )
 
+    @property
+    def _script_text(self) -> str:
+        return " ".join(statement.text for statement in self.script.statements).casefold()
+
     def _possibly_intended(
         self, unchanged: Sequence[UnchangedValues], repeats: dict[ColumnName, _Remainder], allowed: Collection[str]
     ) -> list[str]:
@@ -129,7 +133,7 @@ class Evidence:
     def _missed_addresses(self, repeats: Collection[ColumnName]) -> dict[ColumnName, int]:
         """Count the addresses in skipped rows and in `repeats`, where there are too many to be intended."""
         search = self.search
-        script = " ".join(statement.text for statement in self.script.statements).casefold()
+        script = self._script_text
         missed = {}
         for column, addresses in self._addresses_of_deleted_rows().items():
             if column in repeats:
@@ -193,6 +197,9 @@ class Evidence:
         values = {value for value in matches if not self.search.is_spared(value)}
         if any(value.address for value in values):
             return True
+        if location.table in self.search.before.tables and self._is_named(location):
+            script = self._script_text
+            values = {value for value in values if not value.is_pseudonym_in(script)}
         if not was_replaced and location.column.lower() == "id":  # Deleted rows referred to it without a foreign key.
             return False
         is_category = self.search.before.is_category(origin)
