@@ -24,6 +24,9 @@ from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.runner import AppliedMigration, Failure, apply_migration
 from matriarch.migrations.source import MigrationSource
+from matriarch.migrations.source.model import MigrationFile
+from matriarch.migrations.statements import split_statements
+from matriarch.sql import tokens
 
 __all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehearse"]
 
@@ -114,7 +117,8 @@ async def rehearse(
             await comparison.start(copy)
             for file in await pending_files(copy, source, plan):
                 progress(DeployProgress("Applying", file.name, len(rehearsed), len(pending)))
-                outcome = await apply_migration(copy, file, table, allowance=ALLOW_ALL, observe_locks=True)
+                confined = _without_tablespace_locations(file) if copy.engine == "postgresql" else file
+                outcome = await apply_migration(copy, confined, table, allowance=ALLOW_ALL, observe_locks=True)
                 if isinstance(outcome, Failure):
                     failure = outcome
                     break
@@ -132,6 +136,21 @@ async def rehearse(
                 for migration in rehearsed
             )
             return Rehearsal(migrations, failure, tuple(verified))
+
+
+def _without_tablespace_locations(file: MigrationFile) -> MigrationFile:
+    """An empty location puts the tablespace inside the copy. The real one is for the live server's files."""
+    if "tablespace" not in file.sql.lower():
+        return file
+    sql = file.sql
+    for statement in split_statements(file.sql, "postgresql"):
+        if statement.match("CREATE TABLESPACE "):
+            # The location is the statement's first string.
+            strings = (token for token in tokens.scan(statement.text, "postgresql") if token[0] == "string")
+            if (location := next(strings, None)) is not None:
+                _, begin, end = location
+                sql = sql.replace(statement.text, f"{statement.text[:begin]}''{statement.text[end:]}")
+    return replace(file, up_sql=sql)
 
 
 def _disproved_losses(name: str, outcome: AppliedMigration, plan: Plan, differences: Differences) -> list[str]:

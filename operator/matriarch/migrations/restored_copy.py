@@ -186,7 +186,7 @@ async def empty_copy(engine: Engine, options: CopyOptions, name: str = "app") ->
 async def _isolated_server(options: CopyOptions) -> AsyncIterator[TemporaryServer]:
     async with temporary_server(options.scratch) as server:
         server.reads_foreign_servers = options.reads_foreign_servers
-        server.overrides |= {"fsync": "off", "track_counts": "on"}
+        server.overrides |= {"fsync": "off", "track_counts": "on", "allow_in_place_tablespaces": "on"}
         if options.loopback:
             _listen_on_loopback(server, options)
         yield server

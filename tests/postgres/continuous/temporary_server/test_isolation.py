@@ -205,3 +205,25 @@ def test_links_and_tablespaces_of_the_source_are_not_followed(new_server, new_pr
     project.run("drill", "--backup", logical)
 
     assert {path: path.stat().st_mtime_ns for path in outside.rglob("*")} == files
+
+
+def test_a_rehearsed_tablespace_stays_inside_the_copy(new_server, new_project, outside):
+    server = new_server(15)
+    server.add_note(1)
+    project = new_project(server)
+    shutil.chown(outside, server.data.owner())
+    migrations = project.folder / "migrations"
+    migrations.mkdir()
+    (migrations / "0_start.sql").write_text("SELECT 1")
+    project.run("migrate", "adopt", "--up-to", "0_start", *_source(project))
+    project.run("backup")
+    (migrations / "1_create.sql").write_text(f"create tablespace fast\n  location '{outside}';")
+    (migrations / "2_move.sql").write_text("ALTER TABLE note SET TABLESPACE fast;")
+
+    project.run("migrate", "check", *_source(project))
+    assert list(outside.iterdir()) == []
+
+    project.run("migrate", "deploy", "--rehearse", *_source(project))
+    assert server.sql("SELECT pg_tablespace_location(reltablespace) FROM pg_class WHERE relname = 'note'") == [
+        str(outside)
+    ]
