@@ -46,6 +46,7 @@ _FIELDS = {
         "status.backup.",
         "status.walArchive.",
         "status.recoveryGap.",
+        "status.recoveryWindow.",
         "status.restorePoints.",
         "status.postgresVersion",
     ),

@@ -57,7 +57,7 @@ def disabled_warnings(names: Sequence[str]) -> list[str]:
         return []
     more = f" and {len(names) - _MAX_LISTED} more" if len(names) > _MAX_LISTED else ""
     message = (
-        f"Roles whose DatabaseRole had deletionPolicy Delete and is gone cannot log in: "
-        f"{', '.join(names[:_MAX_LISTED])}{more}. To use one again, apply a DatabaseRole for it."
+        "The restored logins of roles whose DatabaseRole was deleted with deletionPolicy Delete are disabled: "
+        f"{', '.join(names[:_MAX_LISTED])}{more}. A DatabaseRole for this cluster enables such a role again."
     )
     return [message]

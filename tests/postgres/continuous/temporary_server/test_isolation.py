@@ -121,6 +121,7 @@ def test_drills_restores_and_undo_reach_nothing(project, other, outside, major):
     project.run("drill", "--backup", logical)
     for query in ("SELECT visit()", "TABLE listing"):
         assert project.refusal("drill", "--query", query) == "QueryFailed"
+    assert "connects to no other server" in project.attempt("drill", "--query", "TABLE remote").stderr
     project.run("restore", "--table", "note", "--into-schema", "dumped", "--backup", logical)
     project.run("restore", "--table", "note", "--into-schema", "old", "--target-time", before)
     if major >= 17:

@@ -19,6 +19,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import NO_EVIDENCE
+from matriarch.decide.public_errors import NO_FOREIGN_SERVERS
 from matriarch.jobs.drill_spec import Amcheck, DrillQuery
 from matriarch.postgres.sql import quote
 from matriarch.sql.reindex.databases import read_databases
@@ -139,13 +140,22 @@ async def _run_query(temporary: TemporaryServer, role: str, query: DrillQuery) -
     except TimeoutError:
         raise _failed(query, f"it did not finish within {query.timeout:g} s") from None
     except DRIVER_ERRORS as error:
-        raise _failed(query, safe_error_text(error)) from error
+        raise _failed(query, _describe(error)) from error
     finally:
         if session is not None:
             with contextlib.suppress(Exception):
                 await session.close(timeout=5)
     if reason is not None:
         raise _failed(query, reason)
+
+
+def _describe(error: Exception) -> str:
+    text = safe_error_text(error)
+    if state := getattr(error, "sqlstate", None):
+        text += f" (SQLSTATE {state})"
+    if NO_FOREIGN_SERVERS in (getattr(error, "detail", None) or ""):
+        text += ". A drill connects to no other server, so its queries must read only the database's own tables"
+    return text
 
 
 async def _compare(session: Session, query: DrillQuery) -> str | None:
