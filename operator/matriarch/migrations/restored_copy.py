@@ -19,6 +19,7 @@ import asyncpg
 from matriarch.backup.postgresql.drill.isolation import confine_for_migration, unconfined_warnings
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
 from matriarch.backup.postgresql.drill.sort_order import rebuild_misordered_indexes
+from matriarch.backup.postgresql.drill.superuser import find_superuser
 from matriarch.backup.postgresql.installed_tools import require_temporary_server, require_tool
 from matriarch.backup.postgresql.load.naming import BUILT_IN
 from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -217,6 +218,7 @@ async def _load_physical(
         stop=request.stop,
     )
     await in_thread(lambda: physical.restore(files))
+    server.superuser = await in_thread(lambda: find_superuser(server.data))
     (server.data / "postgresql.auto.conf").write_text(recovery_settings(LATEST, None, None))
     request.tracker.step("Replaying")
     try:

@@ -217,7 +217,7 @@ def test_a_rehearsed_tablespace_stays_inside_the_copy(new_server, new_project, o
     migrations.mkdir()
     (migrations / "0_start.sql").write_text("SELECT 1")
     project.run("migrate", "adopt", "--up-to", "0_start", *_source(project))
-    project.run("backup")
+    project.run("backup", "--method", "physical")  # Its superuser is not called postgres.
     (migrations / "1_create.sql").write_text(f"create tablespace fast\n  location '{outside}';")
     (migrations / "2_move.sql").write_text("ALTER TABLE note SET TABLESPACE fast;")
 
