@@ -73,8 +73,7 @@ release: ## push the images and the chart to REGISTRY=host/path, and write insta
 	@dev/setup.sh venv builder skopeo
 	@$(PYTHON_ENV) -m dev.publishing.release --registry="$(REGISTRY)" --rebuild="$(REBUILD)" $(if $(DIST),--out="$(DIST)") \
 		$(if $(filter 0,$(POSTGRES_18)),--without-18) $(if $(filter-out 0,$(PLAIN_HTTP)),--plain-http) \
-		$(if $(filter-out 0,$(STRICT)),--strict) $(if $(filter-out 0,$(PUSHED)),--pushed) \
-		$(if $(filter-out 0,$(CITUS)),--citus)
+		$(if $(filter-out 0,$(PUSHED)),--pushed) $(if $(filter-out 0,$(CITUS)),--citus)
 
 cluster: setup ## start a local three-node Kubernetes cluster, or reuse the running one
 	@path=$$($(PYTHON_ENV) -m dev.cluster up --name $(NAME)) && echo "export KUBECONFIG=$$path"

@@ -99,7 +99,7 @@ class Benchmark:
         unverified = [("Matriarch move, no verification", ["--no-verify"])] if also_unverified else []
         for name, flags in (*unverified, ("Matriarch move", [])):
             with self._move_target(name, port) as url:
-                self._matriarch(name, "move", "--from", source, "--to", url, *flags)
+                self._matriarch(name, "move", "--url", source, "--to", url, *flags)
         if self.with_peers:
             with self._move_target("pgloader", port) as url:
                 script = self.folder / "move.load"

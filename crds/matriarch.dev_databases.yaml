@@ -376,6 +376,10 @@ spec:
                 owner:
                   description: The role that owns the database.
                   type: string
+                marked:
+                  description: Whether the server has recorded that the database existed, so that it is never replaced by
+                    an empty one.
+                  type: boolean
                 extensions:
                   description: The installed version of each extension.
                   maxProperties: 500
@@ -388,6 +392,13 @@ spec:
                   type: integer
                 pending:
                   description: The objects of that generation that are not in place yet.
+                  maxItems: 1000
+                  type: array
+                  x-kubernetes-list-type: atomic
+                  items:
+                    type: string
+                waitingForRestart:
+                  description: The extensions that will be installed once the cluster has restarted with their libraries.
                   maxItems: 1000
                   type: array
                   x-kubernetes-list-type: atomic

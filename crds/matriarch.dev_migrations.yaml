@@ -245,7 +245,9 @@ spec:
                   minLength: 1
                   type: string
                 rehearse:
-                  description: Runs the pending migrations first on a copy restored from the backup. Defaults to false.
+                  description: Whether to run the pending migrations first on a copy restored from a backup. By default they
+                    are rehearsed unless they only add to the schema, the database is empty, or the cluster is multi-primary
+                    or sharded.
                   type: boolean
                 rehearsal:
                   description: Resources of the temporary copy on which migrations are rehearsed.
@@ -456,6 +458,9 @@ spec:
                     checkOnly:
                       description: The run follows a Restore, and deploys nothing.
                       type: boolean
+                    harmless:
+                      description: The check found that the pending migrations cannot change an existing value or rule.
+                      type: boolean
                     resolve:
                       description: The value of the annotation `matriarch.dev/resolve` that this run carries out.
                       type: string
@@ -466,7 +471,7 @@ spec:
                       additionalProperties:
                         type: string
                     earlyBackups:
-                      description: The number of physical backups that the run has begun before it stops the application.
+                      description: The number of backups that the run has begun before it stops the application.
                       type: integer
                     mayRestore:
                       description: A failed deploy is followed by a Restore. Cleared if the application is started early.
@@ -547,6 +552,14 @@ spec:
                         type: string
                     failed:
                       description: Migrations that started and did not finish. They block every deploy until they are resolved.
+                      maxItems: 100
+                      type: array
+                      x-kubernetes-list-type: atomic
+                      items:
+                        type: string
+                    rolledBack:
+                      description: Those of `failed` that left nothing behind. Correcting or removing such a file resolves
+                        it.
                       maxItems: 100
                       type: array
                       x-kubernetes-list-type: atomic

@@ -17,7 +17,7 @@ if [ $# = 0 ]; then
     python -c 'import matriarch.controller.main, matriarch.controller.leader, matriarch.web.__main__'
 else
     python -c 'import matriarch.agent.supervisor.main, matriarch.agent.main, matriarch.agent.pooler.main
-import matriarch.archive.main, matriarch.backup.job, matriarch.drill.job, matriarch.recovery.job, matriarch.monitor.main'
+import matriarch.backup.postgresql.wal_archive.main, matriarch.backup.job, matriarch.monitor.main'
     pgbouncer --version > /dev/null
 fi
 echo "Matriarch $version"

@@ -110,6 +110,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture(autouse=True, scope="session")
-def own_state_folder(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Commands keep their last results by the database's address, which must not reach the user or a later run."""
+def own_user_folders(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """The last results, keys and default stores of commands must not reach the user's home directory or a later run."""
     os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
+    os.environ["XDG_DATA_HOME"] = str(tmp_path_factory.mktemp("data"))

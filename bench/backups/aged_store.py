@@ -109,7 +109,7 @@ class Steps:
         cluster = ClusterIdentity(namespace="prod", name="orders", uid="new")
         payload: dict[str, Any] = {kind.task: task}
         spec = JobSpec(task=kind.task, cluster=cluster, store=StoreSpec(s3=bucket), keys=("k",), **payload)
-        return self._run("-m", kind.entry_point, MATRIARCH_JOB=spec.to_json())
+        return self._run("-m", "matriarch.backup.job", MATRIARCH_JOB=spec.to_json())
 
     def _command(self, *arguments: str) -> Any:
         store = ("--store", f"s3://aged/{FOLDER}", "--endpoint", self.server.endpoint)

@@ -120,6 +120,7 @@ def _running(contender: Contender, folder: Path, interval: int) -> Iterator[subp
         "REPLICATION_SYNC_INTERVAL": str(interval * 1000),
         "PYTHONPATH": str(PROJECT / "operator"),
         "XDG_STATE_HOME": str(folder / "state"),
+        "XDG_DATA_HOME": str(folder / "data"),
     }
     command = list(map(str, contender.command(folder, interval)))
     with subprocess.Popen(command, cwd=folder, env=os.environ | variables, stdout=subprocess.DEVNULL) as process:

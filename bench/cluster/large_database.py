@@ -84,6 +84,7 @@ def create_cluster(cluster: Cluster, server: S3Server, megabytes: int) -> None:
         "backup": {"stores": [store]},
         "deletionPolicy": "Delete",
     }
+    cluster.create_key()
     cluster.kubectl.apply(secret, resource("DatabaseCluster", cluster.name, spec), namespace=NAMESPACE)
     cluster.wait_ready()
 

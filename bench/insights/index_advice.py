@@ -1,7 +1,7 @@
 """Apply the index advice to three workloads, count the buffers, and print one line of JSON for each.
 
-Each workload runs without its non-unique indexes, and `matriarch insights` of the last release and of this checkout
-advise on it. It then runs on a fresh copy with each set of advice, and with the schema's own indexes. Buffers do not
+Each workload runs without its non-unique indexes, and `matriarch insights` advises on it. It then runs on a fresh
+copy with all advice, with only the checked advice, and with the schema's own indexes. Buffers do not
 depend on the machine's load. The exit code is 1 if a statement that an index was advised for needs more buffers and
 more time. Buffers alone can rise in a faster plan, because index lookups visit the same cached blocks many times.
 """
@@ -27,7 +27,7 @@ from typing import Any
 from bench.insights.advice_workloads import ROUNDS, WORKLOADS, Workload, url
 from dev.containers import rootfs
 from dev.host import DevError, say
-from tests.compat.release import V0_3_SECOND, Checkout
+from tests.compat.release import Checkout
 from tests.insights.workload_server import Postgres
 from tests.postgres.pgbox import POSTGRES_VERSION
 
@@ -57,7 +57,8 @@ async def run_on_copy(server: Postgres, name: str, workload: Workload, changes: 
         return {row["id"]: row for row in await connection.fetch(_STATEMENTS)}
 
 
-def read_advice(checkout: Checkout, server: Postgres) -> list[dict[str, Any]]:
+def read_advice(server: Postgres) -> list[dict[str, Any]]:
+    checkout = Checkout()
     result = checkout.run(checkout.command("insights", "--url", url(server, COPY), "--output", "json"))
     if not result.stdout or "ran out of time" in result.stdout:
         raise DevError(f"matriarch insights gave no complete report: {result.stderr or 'the machine is too busy'}")
@@ -71,11 +72,11 @@ async def fill(server: Postgres, name: str, workload: Workload) -> None:
     await server.execute("VACUUM", name)
 
 
-async def measure(server: Postgres, name: str, workload: Workload, release: Checkout) -> dict[str, Any]:
+async def measure(server: Postgres, name: str, workload: Workload) -> dict[str, Any]:
     async with server.session(name) as connection:
         drops = [sql for (sql,) in await connection.fetch(_SECONDARY_INDEXES)]
     runs = {"none": await run_on_copy(server, name, workload, drops)}
-    advice = {"released": read_advice(release, server), "current": read_advice(Checkout(), server)}
+    advice = {"current": read_advice(server)}
     advice["estimated_only"] = [finding for finding in advice["current"] if finding["basis"] == "estimated"]
     for label, findings in advice.items():
         say(f"{name}: {len(findings)} indexes ({label})")
@@ -90,7 +91,6 @@ async def measure(server: Postgres, name: str, workload: Workload, release: Chec
     return {
         "workload": name,
         "buffers_per_round": buffers,
-        "current_over_released": round(buffers["current"] / buffers["released"], 3),
         "indexes": {label: len(findings) for label, findings in advice.items()} | {"schema": len(drops)},
         "advised_statements": len(advised),
         "advised_with_more_buffers": [
@@ -109,8 +109,7 @@ def _compare_statement(before: dict[str, Any], after: dict[str, Any]) -> dict[st
 
 async def run(names: Sequence[str]) -> bool:
     """Return whether no advised statement got worse."""
-    with tempfile.TemporaryDirectory() as folder, tempfile.TemporaryDirectory() as sources:
-        release = Checkout(V0_3_SECOND.check_out(Path(sources)))
+    with tempfile.TemporaryDirectory() as folder:
         server = Postgres(rootfs.ensure(POSTGRES_VERSION), Path(folder, "server"))
         worse = []
         try:
@@ -120,7 +119,7 @@ async def run(names: Sequence[str]) -> bool:
                 say(f"{name}: generating the data")
                 workload = WORKLOADS[name](server, Path(folder, name))
                 await fill(server, name, workload)
-                result = await measure(server, name, workload, release)
+                result = await measure(server, name, workload)
                 print(json.dumps(result), flush=True)
                 for statement in result["advised_with_more_buffers"]:
                     ms_before, ms_after = statement["ms"]

@@ -19,6 +19,7 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Address
 from typing import Any
 
+from matriarch import __version__
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
 from matriarch.common.handshake import load_pair
@@ -107,6 +108,7 @@ _CONSTANT_STATUS: Object = {
     **dict.fromkeys(("pod_uid", "claim_uid", "node", "reason", "door_reason", "closed_by", "told_closed_by"), ""),
     **dict.fromkeys(("refusal", "outdated", "stuck"), ""),
     **dict.fromkeys(("starved_since", "switchover", "illness", "archive", "summaries_behind_bytes")),
+    "release": __version__,
     "kept_data": [],
     "logical_slots": [],
     "warnings": [],

@@ -7,7 +7,9 @@ the Secrets.
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
+import secrets
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -16,6 +18,7 @@ from urllib.parse import urlsplit
 from bench.common.client import Resolver
 from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.host import DevError
+from matriarch.decide.backup.encryption import default_secret_name, uses_default_key
 from matriarch.resources.members import total_instances
 
 API_VERSION = "matriarch.dev/v1alpha1"
@@ -80,8 +83,18 @@ class Cluster:
         return int(self.lease_state()["epoch"])
 
     def apply(self, **spec: Any) -> None:
-        """Create or update the cluster with `kubectl apply`, without waiting."""
+        """Create or update the cluster with `kubectl apply`, without waiting. A bucket gets a key."""
+        if uses_default_key(spec.get("backup") or {}):
+            self.create_key()
         self.kubectl.apply(cluster_manifest(self.name, **spec), namespace=self.namespace)
+
+    def create_key(self) -> None:
+        """Create the Secret with the encryption key of the cluster's backups, unless it exists."""
+        name = default_secret_name(self.name)
+        if self.kubectl.get("secret", name, self.namespace) is None:
+            key = base64.b64encode(secrets.token_bytes(32)).decode()
+            secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": {"key": key}}
+            self.kubectl.apply(secret, namespace=self.namespace)
 
     def patch(self, spec: Object) -> None:
         self.kubectl.patch("databasecluster", self.name, self.namespace, {"spec": spec})

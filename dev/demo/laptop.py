@@ -36,7 +36,7 @@ class Laptop:
 
     def move_to(self, target_url: str) -> str:
         # The target comes from the environment, because the URL contains a password.
-        moved = self._matriarch("move", "--from", self._url, "--migrations", schema.MIGRATIONS, DATABASE_URL=target_url)
+        moved = self._matriarch("move", "--url", self._url, "--migrations", schema.MIGRATIONS, DATABASE_URL=target_url)
         phases = ", ".join(f"{phase} {seconds:.1f} s" for phase, seconds in moved["seconds"].items())
         return f"{moved['rows']:,} rows in {len(moved['tables'])} tables; counts and checksums match\n{phases}"
 

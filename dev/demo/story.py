@@ -145,6 +145,7 @@ class Demo:
         files = [*schema.migrations(), *schema.migrations(schema.NEXT_RELEASE)]
         data = {f"{file.name}.sql": file.sql for file in files}
         config_map = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": MIGRATION}, "data": data}
+        # A migration that only adds to the schema would not be rehearsed by default.
         spec = {"cluster": CLUSTER, "source": {"configMap": {"name": MIGRATION}}, "rehearse": True}
         self.kubectl.apply(config_map, resource("Migration", MIGRATION, spec), namespace=NAMESPACE)
 

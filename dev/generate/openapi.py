@@ -5,7 +5,6 @@ Paths and requests come from `web.routes`, and response schemas from the types i
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import types
 import typing
@@ -13,7 +12,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
-from matriarch.common.documents import camel_case
+import msgspec
+
 from matriarch.web import models
 from matriarch.web.requests import Field
 from matriarch.web.routes import BACKUPS, ROUTES, Route
@@ -61,9 +61,11 @@ def schema_of(kind: Any) -> Schema:
         return {"type": "array", "items": schema_of(arguments[0])}
     if origin is dict:
         return {"type": "object", "additionalProperties": schema_of(arguments[1])}
-    if typing.is_typeddict(kind) or dataclasses.is_dataclass(kind):
+    if typing.is_typeddict(kind):
         hints = typing.get_type_hints(kind, include_extras=True)
-        return _object({camel_case(name): schema_of(hint) for name, hint in hints.items()})
+        return _object({name: schema_of(hint) for name, hint in hints.items()})
+    if issubclass(kind, msgspec.Struct):
+        return _object({field.encode_name: schema_of(field.type) for field in msgspec.structs.fields(kind)})
     return {"type": _TYPES[kind]}
 
 

@@ -9,7 +9,7 @@ REDIRECTS = {
     "backup.md": "backup/backups.md",
     "citus.md": "advanced/shards.md",
     "conversion.md": "advanced/members.md#convert-an-ordinary-cluster",
-    "customization.md": "cluster/production.md#fit-your-platform",
+    "customization.md": "cluster/platforms.md#customize-pods-and-services",
     "disaster-recovery.md": "backup/second-site.md",
     "encryption.md": "backup/stores.md#encryption",
     "home-writer.md": "advanced/writers.md#home-writers",

@@ -3,8 +3,8 @@
 The registry gets the images and the chart. The output folder gets the wheel, the chart, `install.yaml`, the samples,
 the list of images and their checksums. The chart and `install.yaml` pin the images by digest.
 
-Nothing is pushed until every image has started. The chart is pushed last and marks the release as complete, so an
-interrupted run can be repeated.
+Nothing is pushed until every image has started, and has the known security fixes. The chart is pushed last and marks
+the release as complete, so an interrupted run can be repeated.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def plan(
     )
 
 
-def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool = False) -> None:
+def publish(release: Release, out: Path, *, pushed: bool = False) -> None:
     """Push the release and write its files into `out`. With `pushed`, the images are already in the registry."""
     need_tools("skopeo")
     helm = _program("helm", "helm")
@@ -98,7 +98,7 @@ def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool =
             " as in REBUILD=$(date +%Y%m%d%H%M); to write only its files again, add PUSHED=1"
         )
     out.mkdir(parents=True, exist_ok=True)
-    built = {} if pushed else _build_images(release, strict=strict)
+    built = {} if pushed else _build_images(release)
     for name, image in built.items():
         release_images.push(image, release.reference(name), plain_http=plain_http)
     pins = {name: release_images.pinned(release.reference(name), plain_http=plain_http) for name in release.images}
@@ -117,7 +117,7 @@ def publish(release: Release, out: Path, *, strict: bool = False, pushed: bool =
         _report_platform(built["operator"])  # The build's output has scrolled away by now.
 
 
-def _build_images(release: Release, *, strict: bool) -> dict[str, images.Image]:
+def _build_images(release: Release) -> dict[str, images.Image]:
     """Build for PLATFORM, else for the nodes of CLUSTER=existing, else for the container engine's own platform."""
     if os.environ.get("CLUSTER") == "existing" and not images.requested_platform():
         try:
@@ -129,7 +129,7 @@ def _build_images(release: Release, *, strict: bool) -> dict[str, images.Image]:
         if name == citus.NAME:
             built[name] = citus.build(built["postgres"])
         else:
-            built[name] = release_images.build(release.recipe(name), strict=strict)
+            built[name] = release_images.build(release.recipe(name))
         if len(built) == 1:  # The user can still interrupt the run before it pushes anything.
             _report_platform(built[name])
     return built
@@ -207,9 +207,7 @@ def main() -> None:
     parser.add_argument("--without-18", action="store_true", help="leave out the image for PostgreSQL 18")
     parser.add_argument("--citus", action="store_true", help="add the image with Citus, whose licence is the AGPL")
     parser.add_argument("--plain-http", action="store_true", help="the registry has no TLS (default for localhost)")
-    source = parser.add_mutually_exclusive_group()
-    source.add_argument("--strict", action="store_true", help="fail if an image has an outdated package")
-    source.add_argument("--pushed", action="store_true", help="use the images that the registry has for this version")
+    parser.add_argument("--pushed", action="store_true", help="use the images that the registry has for this version")
     args = parser.parse_args()
     try:
         release = plan(
@@ -219,7 +217,7 @@ def main() -> None:
             with_citus=args.citus,
             plain_http=args.plain_http,
         )
-        publish(release, args.out, strict=args.strict, pushed=args.pushed)
+        publish(release, args.out, pushed=args.pushed)
     except (DevError, OSError) as error:
         sys.exit(f"release: {error}")
     chart = f"oci://{release.registry}/charts/{CHART.name} --version {release.version}"

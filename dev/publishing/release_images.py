@@ -2,8 +2,8 @@
 
     python -m dev.release_images postgres registry.example.com/matriarch/postgres:0.8.0-arm64
 
-The command pushes one image and prints its pinned name. The release workflow runs it on each architecture, so it
-refuses outdated packages. skopeo does the pushing, because it reads the archives of both Docker and buildah.
+The command pushes one image and prints its pinned name. The release workflow runs it on each architecture. skopeo does
+the pushing, because it reads the archives of both Docker and buildah.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from dev.host import DevError, run, say
 RECIPES = images.RECIPES | images.ON_DEMAND | {"cli": images.command_recipe()}
 
 
-def build(recipe: images.Recipe, *, strict: bool) -> images.Image:
-    """Build an image and check that it starts. With `strict`, a package below its minimum version is an error."""
-    name = recipe.name
+def build(recipe: images.Recipe) -> images.Image:
+    """Build an image. Raises DevError unless it starts, and its servers and extensions have their minimum versions."""
     image = images.build(recipe)
     say(f"checking that {image.name} starts")
-    start_check.check(name, image.name)
+    start_check.check(recipe.name, image.name)
     if outdated := start_check.outdated(image.name):
-        problem = "\n  ".join([f"{name} lacks security fixes; build with PACKAGE_SOURCE=pgdg REFRESH=1", *outdated])
-        if strict:
-            raise DevError(problem)
-        say(f"WARNING: {problem}")
+        problem = f"nothing was pushed, because the image {recipe.name} lacks security fixes:"
+        advice = "To take the PostgreSQL project's current packages, run again with PACKAGE_SOURCE=pgdg REFRESH=1."
+        if images.package_source() == "pgdg":
+            advice = "Run again with REFRESH=1. If that fails too, update your mirror, or the versions in PACKAGES."
+        raise DevError("\n  ".join([problem, *outdated]) + f"\n{advice}")
     return image
 
 
@@ -76,7 +76,7 @@ def main() -> None:
     parser.add_argument("target", help="the image's name and tag in the registry")
     options = parser.parse_args()
     try:
-        push(build(RECIPES[options.image], strict=True), options.target)
+        push(build(RECIPES[options.image]), options.target)
         print(pinned(options.target))
     except DevError as error:
         sys.exit(f"release: {error}")

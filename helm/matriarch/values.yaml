@@ -48,8 +48,8 @@ rbac:
 admissionPolicies:
   # Create the policies that enforce what RBAC cannot; see docs/cluster/security.md. They are omitted if watchNamespace is set.
   create: true
-  # Warn or Deny, when a DatabaseRole, SearchIndex or Import names a Secret that its author may not read. Deny is recommended.
-  secretReferences: Warn
+  # Deny or Warn, when a cluster, DatabaseRole, SearchIndex or Import names a Secret that its author may not read.
+  secretReferences: Deny
 
 serviceAccount:
   create: true

@@ -1,5 +1,6 @@
 # Backups and WAL archiving to Azure Blob Storage. The credential is in secret-azure.yaml. See docs/backup/stores.md, "Azure
 # Blob Storage", for workload identity and limits.
+# First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,5 @@
 # A cluster with its own labels, a load balancer, an egress proxy and a sidecar, for a namespace with a ResourceQuota.
-# See docs/cluster/production.md.
+# See docs/cluster/platforms.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,6 @@
 # A WAL archive in Garage, which has no conditional writes. Backblaze B2 needs the same opt-in. The credentials are in
 # secret-s3.yaml. See docs/backup/stores.md for the risk that this accepts.
+# First create the Secret photos-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

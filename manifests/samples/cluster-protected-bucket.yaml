@@ -2,6 +2,7 @@
 # retention and WAL expiry Jobs get credentials that can delete. The bucket must have been created with object lock.
 # Lock objects for longer than retention keeps them, and add a lifecycle rule for noncurrent versions. See
 # docs/backup/stores.md, "S3 permissions", for what each identity needs.
+# First create the Secret ledger-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,5 +1,6 @@
 # Backups and WAL archiving to S3 without access keys. On EKS, the Pods assume the IAM role named in the annotation. For
 # the trust policy and other clouds, see docs/backup/stores.md, "IAM roles instead of keys".
+# First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

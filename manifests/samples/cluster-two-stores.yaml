@@ -1,6 +1,7 @@
 # Two stores with separate keys, so that a lost or stolen key affects only one of them. The store `far` has a write-only
 # key (see secret-backup-key.yaml), so its backups cannot be read from this Kubernetes cluster. WAL goes to `near`,
 # because the archiver must be able to read what it wrote.
+# First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,6 +1,7 @@
 # Continuous WAL archiving. Every change reaches the bucket within a minute, and point-in-time recovery covers the last
 # two weeks. The credentials are in secret-s3.yaml. See docs/backup/backups.md for the ArchivingWal and WalExpiry
 # conditions and for when WAL is deleted.
+# First create the Secret ledger-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

@@ -1,6 +1,7 @@
 # An in-place upgrade to PostgreSQL 18. Apply this file, and when the cluster is ready:
 #   kubectl patch dbc inventory --type merge -p '{"spec": {"version": "18"}}'
 # See docs/cluster/versions.md. The credentials are in secret-s3.yaml.
+# First create the Secret inventory-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

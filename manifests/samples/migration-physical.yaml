@@ -11,7 +11,6 @@ spec:
       name: registry.example/ledger:3.1
   backup:
     method: physical
-  rehearse: true
   rehearsal:
     storage: {storageClassName: standard}
   applicationSelector:

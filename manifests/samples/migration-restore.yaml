@@ -1,5 +1,5 @@
-# Runs Alembic from the application's image, and restores the backup if it fails. The application is stopped from before
-# the backup until the end, so that a restore discards none of its writes.
+# Runs Alembic from the application's image, and restores the backup if it fails. After the rehearsal, the application
+# is stopped from before the last backup until the end, so that a restore discards none of its writes.
 apiVersion: matriarch.dev/v1alpha1
 kind: Migration
 metadata:
@@ -16,7 +16,6 @@ spec:
     - name: SECRET_KEY
       value: rehearsal
       secretKeyRef: {name: billing, key: secret-key}
-  rehearse: true
   onFailure: restore
   applicationSelector:
     matchLabels: {app: billing}

@@ -1,5 +1,5 @@
 # Deploys the Prisma migrations in an application's image. Whenever the image changes, the operator checks the history,
-# takes a backup, rehearses the pending migrations on a restored copy, and only then applies them.
+# takes a backup, and applies the pending migrations. If they may change existing data, it rehearses them on a copy first.
 #   kubectl wait --for=condition=Ready migration/shop --timeout=30m
 apiVersion: matriarch.dev/v1alpha1
 kind: Migration
@@ -14,6 +14,5 @@ spec:
     image:
       name: registry.example/shop:1.4
       path: /app/prisma/migrations
-  rehearse: true
   # A migration that deletes data runs only if it is listed here.
   allowDestructive: ["20260301120000_drop_legacy_prices:Product.legacyPrice"]

@@ -16,8 +16,8 @@ spec:
     instances: 2
     # In `session` mode, a switchover closes client connections.
     poolMode: transaction
-    # Keeps one client's SET from reaching the next. On by default once a Database declares row security.
-    # resetSessions: true
+    # Keeps one client's SET from reaching the next.
+    resetSessions: true
     # The pool sizes apply per Pod, database and user.
     minConnections: 2
     maxConnections: 10

@@ -33,7 +33,7 @@ spec:
         # Omit the storage class to use the default one.
         # storageClassName: fast
       backup:
-        stores: # can be the same store: the new cluster gets its own folder
+        stores: # can be the same store: the new cluster gets its own folder, and uses the key above
           - name: s3
             s3:
               bucket: example-backups

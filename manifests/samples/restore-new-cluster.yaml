@@ -11,8 +11,6 @@ spec:
   target:
     # The restore creates this cluster, so the name must be unused.
     cluster: orders-copy
-    # Without this, the copy runs the jobs of pg_cron, pg_partman and TimescaleDB.
-    holdScheduledJobs: true
     # Settings that differ from the source cluster.
     overrides:
       instances: 1

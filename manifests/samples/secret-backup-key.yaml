@@ -1,6 +1,6 @@
 # The backup encryption key: 32 random bytes in base64, for example from `openssl rand -base64 32`. Backups cannot be
-# read without it, so keep a copy outside this Kubernetes cluster. If a cluster's spec names no key, the operator
-# generates one in the Secret `<cluster>-backup-key`.
+# read without it, so keep a copy outside this Kubernetes cluster. A cluster with a bucket waits for the Secret that
+# its keySecret names, or else for `<cluster>-backup-key`.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -1,4 +1,5 @@
-# A SQLite database whose changes reach S3 within ten seconds, unencrypted. See docs/local/sqlite.md.
+# A SQLite database whose changes reach S3 within ten seconds, encrypted. See docs/local/sqlite.md.
+# First create the Secret journal-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
@@ -17,7 +18,7 @@ spec:
           credentials:
             secretName: s3-credentials
     shipping:
-      unencrypted: i-accept-plaintext-backups
+      method: pages
       recoveryWindowDays: 7
 ---
 apiVersion: matriarch.dev/v1alpha1

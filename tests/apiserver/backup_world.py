@@ -26,6 +26,7 @@ from matriarch.controller.reconcile import RECONCILERS, run_one
 from matriarch.controller.restore import reconcile as restore_reconcile
 from matriarch.controller.schedule import reconcile as schedule_reconcile
 from matriarch.controller.settings import Settings
+from matriarch.decide.backup.encryption import default_secret_name, uses_default_key
 from matriarch.jobs import result as job_result
 from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Kube, Object
@@ -84,6 +85,14 @@ class CrashingKube(Kube):
         return await super()._call(method, path, **more)
 
 
+async def supply_key(kube: Kube, namespace: str, cluster: str, spec: Object) -> None:
+    """Act as the user: create the key that a cluster with this spec needs for its buckets, unless it exists."""
+    name = default_secret_name(cluster)
+    if uses_default_key(spec.get("backup") or {}) and await kube.get("Secret", namespace, name) is None:
+        metadata = {"name": name, "namespace": namespace}
+        await kube.create({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"key": KEY_TEXT}})
+
+
 @dataclass
 class World:
     kube: CrashingKube
@@ -128,11 +137,9 @@ class World:
     async def create_cluster(self, name: str = "orders", *, stores: list[Object] | None = None, **spec: Any) -> Object:
         """Create a cluster, and write the status of an available one."""
         backup = {"backup": {"stores": stores or [S3]}} if stores != [] else {}
-        created = await self.create(
-            "DatabaseCluster",
-            name,
-            {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, **backup, **spec},
-        )
+        spec = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}, **backup, **spec}
+        await supply_key(self.kube, self.namespace, name, spec)
+        created = await self.create("DatabaseCluster", name, spec)
         labels = {"matriarch.dev/cluster": name}
         account = {"metadata": {"name": f"{name}-backup", "namespace": self.namespace, "labels": labels}}
         await self.kube.create({"apiVersion": "v1", "kind": "ServiceAccount", **account})

@@ -27,6 +27,7 @@ from matriarch.kube.client import Kube, Object
 from matriarch.kube.config import connection
 from matriarch.kube.events import Recorder
 from matriarch.resources import names
+from tests.apiserver.backup_world import supply_key
 
 IMAGE = "localhost/matriarch/postgres:test"
 SPEC: dict[str, Any] = {"version": "17", "instances": 3, "storage": {"size": "1Gi"}}
@@ -80,7 +81,10 @@ class ClusterWorld:
         return Key("DatabaseCluster", self.namespace, self.name)
 
     async def create(self, **spec: Any) -> Object:
+        await supply_key(self.kube, self.namespace, self.name, spec)
         metadata = {"name": self.name, "namespace": self.namespace}
+        if spec.get("backup"):  # No node runs the Job that searches the stores.
+            spec["bootstrap"] = {"fromStore": "Never", **spec.get("bootstrap", {})}
         return await self.kube.create({"kind": "DatabaseCluster", "metadata": metadata, "spec": {**SPEC, **spec}})
 
     async def change(self, **spec: Any) -> Object:

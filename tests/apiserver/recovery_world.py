@@ -10,7 +10,7 @@ from matriarch.decide.ha.lease import LeaseState
 from matriarch.jobs.result import RecoverResult, Result
 from matriarch.kube.client import Object
 from matriarch.resources import names
-from tests.apiserver.backup_world import KEY_TEXT, S3, SHA, SYSTEM, World, backup_result
+from tests.apiserver.backup_world import S3, SHA, SYSTEM, World, backup_result
 
 NEW_SYSTEM = "7499999999999999999"
 
@@ -46,7 +46,6 @@ async def create_physical_backup(
 async def create_source_cluster(world: World, **spec: Any) -> None:
     await world.create_store_secret()
     await world.create_cluster(bootstrap={"database": "shop", "owner": "keeper"}, primary="orders-1", **spec)
-    await world.create("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
 
 
 def restore_spec(source: Object, target: str = "again", **more: Any) -> Object:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from matriarch import __version__
 from matriarch.common.errors import Unavailable
 from matriarch.controller.agent_client import AgentClient, AgentCredentials
 from matriarch.controller.cluster.reconcile import reconcile_cluster
@@ -149,6 +150,7 @@ class Orders:
             for v in state.voters
         ]
         common: Object = {
+            "release": __version__,
             "state": "running",
             "ready": True,
             "door": "open",
@@ -185,6 +187,7 @@ async def create_orders_cluster(world: World, **spec: Any) -> Orders:
         "instances": 3,
         "storage": {"size": "20Gi"},
         "backup": {"stores": [S3]},
+        "bootstrap": {"fromStore": "Never"},  # No node runs the Job that searches the stores.
         **spec,
     }
     cluster_spec = {key: value for key, value in cluster_spec.items() if value is not None}

@@ -5,9 +5,14 @@ from __future__ import annotations
 from matriarch.controller.cluster.reconcile import reconcile_cluster
 from matriarch.controller.queue import Key
 from matriarch.kube.client import Object
-from tests.apiserver.backup_world import IMAGE, S3, World
+from tests.apiserver.backup_world import IMAGE, S3, World, supply_key
 
-SPEC: Object = {"engine": "sqlite", "storage": {"size": "1Gi"}, "backup": {"stores": [S3]}}
+SPEC: Object = {
+    "engine": "sqlite",
+    "storage": {"size": "1Gi"},
+    "backup": {"stores": [S3], "walArchive": {"enabled": False}},
+    "bootstrap": {"fromStore": "Never"},  # No node runs the Job that searches the stores.
+}
 
 
 async def require_object(world: World, kind: str, name: str) -> Object:
@@ -38,9 +43,14 @@ async def start_pod(world: World, name: str = "notes", *, ip: str = "") -> None:
         await world.kube.patch("Pod", world.namespace, f"{name}-1", {"status": status}, subresource="status")
 
 
+async def create_resource(world: World, **spec: object) -> None:
+    await supply_key(world.kube, world.namespace, "notes", SPEC | spec)
+    await world.create("DatabaseCluster", "notes", SPEC | spec)
+
+
 async def create_sqlite_cluster(world: World, **spec: object) -> Object:
     """Create the cluster `notes`, and return it once it is ready."""
-    await world.create("DatabaseCluster", "notes", SPEC | spec)
+    await create_resource(world, **spec)
     await reconcile(world)
     await start_pod(world)
     return await reconcile(world)

@@ -6,10 +6,10 @@ import asyncio
 import json
 
 import asyncpg
+import msgspec
 import pytest
 
 from matriarch.agent.postgres.monitor_roles import create_monitor_roles, grant_monitor_privileges
-from matriarch.common.documents import to_document
 from tests.audit.support import DEFINER, STRONG, execute_script, run_audit, set_hba
 from tests.insights.health.cli import json_output, matriarch
 
@@ -75,7 +75,7 @@ async def test_roles_and_passwords_are_reported_without_a_password_or_verifier(s
     twin, lazy = (next(f for f in result.findings if f.subject == name) for name in ("twin", "lazy"))
     assert repr(twin).replace("twin", "lazy") == repr(lazy)  # Nothing shows which guess matched.
     verifiers = [row[0] for row in await server.sql("SELECT rolpassword FROM pg_authid WHERE rolpassword IS NOT NULL")]
-    output = json.dumps(to_document(result))
+    output = json.dumps(msgspec.to_builtins(result))
     assert not [secret for secret in (STRONG, "changeme", "qwerty", *verifiers) if secret in output]
 
     await execute_script(server, "".join(finding.sql or "" for finding in result.findings))

@@ -4,34 +4,44 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import MISSING, Field, fields, is_dataclass
-from typing import Any, get_args, get_type_hints
 
-from matriarch.common.jsonclass import LEFT_OUT
+import msgspec
+from msgspec.inspect import Field, type_info
+
 from matriarch.jobs.kinds import KINDS
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
 
+ONE_MODULE = "matriarch.backup.job"  # 0.7.0 named one for each kind
 
-def walk(annotation: Any, path: str) -> Iterator[tuple[str, Field[Any]]]:
-    """Yield every field of the dataclasses in a type annotation, with its path."""
-    for argument in get_args(annotation):
-        yield from walk(argument, path)
-    if is_dataclass(annotation):
-        hints = get_type_hints(annotation)
-        for field in fields(annotation):
-            yield f"{path}.{field.name}", field
-            yield from walk(hints[field.name], f"{path}.{field.name}")
+
+def walk(kind: msgspec.inspect.Type, path: str) -> Iterator[tuple[str, Field]]:
+    """Yield every field of the records in a type, with its path."""
+    for inner in getattr(kind, "types", ()):
+        yield from walk(inner, path)
+    if inner := getattr(kind, "item_type", None):
+        yield from walk(inner, path)
+    for field in getattr(kind, "fields", ()):
+        yield f"{path}.{field.name}", field
+        yield from walk(field.type, f"{path}.{field.name}")
+
+
+def describe_default(field: Field) -> str:
+    if field.required:
+        return "required"
+    return repr(field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory())
 
 
 def main() -> None:
-    task = dict(walk(JobSpec, "JobSpec"))
-    result = dict(walk(Result, "Result"))
-    always_sent = [path for path, field in task.items() if not LEFT_OUT.items() <= field.metadata.items()]
-    required = [path for path, field in result.items() if field.default is field.default_factory is MISSING]
-    kinds = [f"{kind.task}{' (SQLite)' * kind.sqlite}: {kind.entry_point} as {kind.label}" for kind in KINDS]
+    task = dict(walk(type_info(JobSpec), "JobSpec"))
+    result = dict(walk(type_info(Result), "Result"))
+    defaults = {path: describe_default(field) for path, field in (task | result).items()}
+    kinds = [
+        f"{kind.task}{' (SQLite)' * kind.sqlite}: {getattr(kind, 'entry_point', ONE_MODULE)} as {kind.label}"
+        for kind in KINDS
+    ]
     paths = ["JobSpec", *task, "Result", *result]
-    print(json.dumps({"kinds": kinds, "fields": paths, "mandatory": always_sent + required}))
+    print(json.dumps({"kinds": kinds, "fields": paths, "defaults": defaults}))
 
 
 if __name__ == "__main__":

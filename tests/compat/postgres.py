@@ -16,7 +16,7 @@ from unittest import mock
 from dev.clients.kubectl import wait
 from dev.containers import rootfs
 from dev.host import run, succeeds
-from tests.compat.release import LATEST, V0_3_FIRST, Checkout
+from tests.compat.release import V0_3_FIRST, Checkout
 from tests.postgres.backup.bed import install_tools
 
 DATABASE = "shop"
@@ -110,8 +110,8 @@ def recorded_server(data: Path) -> Server:
 
 
 @contextlib.contextmanager
-def archiver(checkout: Checkout, server: Server, store: Path, key: Path) -> Iterator[None]:
-    """Run a checkout's WAL archiver, which the server uses from its next start."""
+def archiver(server: Server, store: Path, key: Path) -> Iterator[None]:
+    """Run the WAL archiver, which the server uses from its next start."""
     socket = server.data.with_name("archiver")
     server.configure("archive_mode = on", f"archive_command = 'matriarch-wal --socket {socket} push %p %f'")
     settings = {
@@ -124,7 +124,8 @@ def archiver(checkout: Checkout, server: Server, store: Path, key: Path) -> Iter
         "spool": str(server.data.with_name("spool")),
         "leads": True,
     }
-    module = LATEST.read("entry-points")["archiver"]["module"]
+    module = "matriarch.backup.postgresql.wal_archive.main"
+    checkout = Checkout()
     environment = checkout.environment({"MATRIARCH_ARCHIVE": json.dumps(settings)})
     with background(checkout.module(module), socket.with_suffix(".log"), environment):
         wait("the archiver's socket", socket.exists, timeout=60)

@@ -18,7 +18,7 @@ from typing import Any
 
 from dev.host import PROJECT, MissingPrerequisiteError, run, succeeds
 
-_INHERITED = ("PATH", "LANG", "TMPDIR")
+_INHERITED = ("PATH", "LANG", "TMPDIR", "XDG_DATA_HOME")
 
 
 @dataclass(frozen=True, slots=True)

@@ -193,7 +193,7 @@ def metrics(exposition: str) -> set[str]:
 
 
 @functools.cache
-def job_protocol(checkout: Checkout) -> dict[str, list[str]]:
+def job_protocol(checkout: Checkout) -> dict[str, Any]:
     result = checkout.run([sys.executable, "-P", str(Path(__file__).with_name("job_protocol.py"))])
     assert result.returncode == 0, result.stderr
     return json.loads(result.stdout)

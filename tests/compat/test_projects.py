@@ -11,11 +11,11 @@ import pytest
 from tests.compat import sqlite
 from tests.compat.checks import assert_contains
 from tests.compat.postgres import DATABASE, Server, recorded_server, workspace
-from tests.compat.recorders.projects import ROWS
 from tests.compat.release import V0_5, Checkout
 from tests.compat.surface import key_paths
 
 RECORDED = V0_5.read("projects")
+ROWS = "SELECT id, body FROM note ORDER BY id; SELECT last_value FROM note_id_seq; TABLE daily"
 
 
 @pytest.fixture
@@ -93,4 +93,4 @@ def test_init_in_a_fresh_clone_keeps_the_committed_settings(projects: Path) -> N
     product.output("init")
 
     assert (project / "matriarch.env").read_text() == settings
-    assert len(product.json("verify", "--key-file", project / ".matriarch" / "backup.key")["backups"]) == 1
+    assert len(product.json("verify")["backups"]) == 1

@@ -46,11 +46,20 @@ def newly_required(checkout: Checkout) -> list[str]:
     return sorted(path for path in added if path.rpartition(".")[0] in released_paths)
 
 
-def incompatible_job_fields(checkout: Checkout) -> list[str]:
-    """Return the new fields of released tasks and results that a Job with the released image cannot handle."""
-    released = RELEASED["job_fields"]
-    added = set(surface.job_protocol(checkout)["mandatory"]) - released
-    return sorted(path for path in added if path.rpartition(".")[0] in released)
+def incompatible_job_fields(checkout: Checkout, release: Checkout) -> list[str]:
+    """Return the fields of payloads and results that the released image would miss, refuse or misunderstand."""
+    released = surface.job_protocol(release)["defaults"]
+    incompatible = []
+    for path, default in surface.job_protocol(checkout)["defaults"].items():
+        is_new_in_released_record = path not in released and path.rpartition(".")[0] in RELEASED["job_fields"]
+        if (is_new_in_released_record and default == "required") or default != released.get(path, default):
+            incompatible.append(path)
+    return incompatible
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
+    return Checkout(LATEST.check_out(tmp_path_factory.mktemp("release")))
 
 
 @pytest.mark.parametrize("kind", surface.READERS)
@@ -63,9 +72,9 @@ def test_no_field_is_newly_required() -> None:
     assert newly_required(product) == []
 
 
-def test_new_job_fields_are_optional() -> None:
-    """Give a new field of a task `metadata=LEFT_OUT`, and a new field of a result a default."""
-    assert incompatible_job_fields(product) == []
+def test_job_fields_keep_their_defaults_and_new_ones_have_one(release: Checkout) -> None:
+    """A default is never sent, so both releases must assume the same."""
+    assert incompatible_job_fields(product, release) == []
 
 
 @pytest.mark.parametrize("engine", monitor.ENGINES)
@@ -142,7 +151,7 @@ BREAKING_CHANGES = [
     ("metric_names", "operator/**/*.py", "_writer_conflicts", "_other", "matriarch_writer_conflicts"),
     ("settings", "operator/**/*.py", "BACKUP_NOTIFY_URL", "BACKUP_OTHER", "BACKUP_NOTIFY_URL"),
     ("job_kinds", "operator/**/kinds.py", 'label="compare"', 'label="x"', "compare: matriarch.backup.job as compare"),
-    ("job_fields", "operator/**/jobs/*.py", " applied_before:", " other:", "JobSpec.migrate.applied_before"),
+    ("job_fields", "operator/**/jobs/*.py", " into_schema:", " other:", "JobSpec.tables.into_schema"),
 ]
 
 
@@ -160,6 +169,8 @@ def broken(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
         for file in root.glob(pattern):
             if old in (text := file.read_text()):
                 file.write_text(text.replace(old, new))
+    spec = root / "operator/matriarch/jobs/spec.py"
+    spec.write_text(spec.read_text().replace("sweep: bool = True", "sweep: bool = False"))
     return Checkout(root)
 
 
@@ -178,8 +189,8 @@ def test_an_upgrade_step_permits_only_the_removal_that_it_names(broken: Checkout
     assert permitted == {"matriarch restore --drop-old"}
 
 
-def test_a_new_job_field_that_is_always_sent_is_detected(broken: Checkout) -> None:
-    assert "JobSpec.migrate.other" in incompatible_job_fields(broken)
+def test_a_changed_default_and_a_new_required_job_field_are_detected(broken: Checkout, release: Checkout) -> None:
+    assert {"JobSpec.backup.sweep", "JobSpec.tables.other"} <= set(incompatible_job_fields(broken, release))
 
 
 def test_a_newly_required_field_is_detected(tmp_path: Path) -> None:

@@ -45,26 +45,13 @@ def test_decryptor_restores_sqlite(stores: Path, store: str) -> None:
     assert sqlite.content(file) == BACKUPS[store]["rows"]
 
 
-def test_the_release_opens_a_store_that_records_a_failed_check(stores: Path, tmp_path_factory) -> None:
-    (file,) = (stores / "sqlite-key" / "logical").iterdir()
-    intact = file.read_bytes()
-    file.write_bytes(intact[:-1])
-    assert product.run(product.command("verify", *options(stores, "sqlite-key"))).returncode == 1
-    assert list((stores / "sqlite-key" / "checks").iterdir())
-    file.write_bytes(intact)
-    release = Checkout(V0_3_SECOND.check_out(tmp_path_factory.mktemp("release")))
-    assert release.json("verify", *options(stores, "sqlite-key"))["whole"]
-    release.output("restore", *options(stores, "sqlite-key"), "--to", f"file:{stores}/app.db")
-    assert sqlite.content(stores / "app.db") == BACKUPS["sqlite-key"]["rows"]
-
-
 def test_store_that_was_rotated_to_a_passphrase_restores_and_takes_new_backups(stores: Path) -> None:
     env = {"BACKUP_ENCRYPTION_KEY": (stores / "throw-away.passphrase").read_text("utf-8").strip()}
     store = ("--store", stores / "sqlite-key")
     url = f"file:{stores}/app.db"
     product.output("restore", *store, "--to", url, env=env)
     assert sqlite.content(stores / "app.db") == BACKUPS["sqlite-key"]["rows"]
-    product.output("verify", *store, "--against", url, env=env)
+    product.output("verify", *store, "--url", url, env=env)
     product.output("backup", *store, "--url", url, env=env)
     assert len(product.json("verify", *store, "--key-file", stores / "throw-away.passphrase")["backups"]) == 2
 

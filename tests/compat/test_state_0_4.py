@@ -6,11 +6,10 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from dev.host import DevError
-from matriarch.common.documents import from_document, to_document
-from matriarch.common.jsonclass import encode
 from matriarch.jobs.import_spec import Config, Report, Request
 from matriarch.jobs.locate_spec import LocateTask, unpack
 from matriarch.postgres.import_route import Route
@@ -52,7 +51,7 @@ def test_an_import_catches_up_cuts_over_and_finishes(state: Path, source: Server
     with recorded_server(state / "target").running() as target:
         moved = f"replace(subconninfo, '{recorded['source_socket']}', '{source.data}')"
         target.sql(f"UPDATE pg_subscription SET subconninfo = {moved}", "postgres")
-        sides = ("--from", source.url("app"), "--to", target.url("app"))
+        sides = ("--url", source.url("app"), "--to", target.url("app"))
 
         status = product.json("import", "cutover", "--yes", *sides)
 
@@ -68,13 +67,15 @@ def test_an_import_catches_up_cuts_over_and_finishes(state: Path, source: Server
 @pytest.mark.parametrize("kind", [Config, Request, Report, Route])
 def test_documents_of_an_import_keep_their_values(kind: type) -> None:
     document = RECORDED["import_documents"][kind.__name__]
-    assert_contains(json.loads(json.dumps(to_document(from_document(kind, document)))), document)
+    assert_contains(json.loads(json.dumps(msgspec.to_builtins(msgspec.convert(document, kind)))), document)
 
 
 @pytest.mark.parametrize("name", RECORDED["restore_points"])
 def test_a_restore_point_is_found_by_its_time(state: Path, name: str) -> None:
     recorded = RECORDED["restore_points"][name]
-    located = encode(MemberFolders(state / "restore-points").run(LocateTask(time=recorded["time"])).located)
+    located = msgspec.to_builtins(
+        MemberFolders(state / "restore-points").run(LocateTask(time=recorded["time"])).located
+    )
     assert_contains(*({**point, "spec": unpack(point["spec"])} for point in (located, recorded)))
 
 

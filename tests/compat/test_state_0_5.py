@@ -74,7 +74,7 @@ def test_undo_of_a_span_is_not_repeated(state: Path) -> None:
     """The current archiver also continues the release's archive, because an undo first archives the open segment."""
     server = recorded_server(state / "undone")
     arguments = ("--url", server.url(DATABASE), *options(state, "undone-store"), *RECORDED["undo_arguments"])
-    with archiver(product, server, state / "undone-store", state / "throw-away.key"), server.running():
+    with archiver(server, state / "undone-store", state / "throw-away.key"), server.running():
         assert product.json("undo", *arguments)["outcome"] == "AlreadyUndone"
         assert server.sql(ROWS).split() == ["2|b", "3|c"]
 

@@ -6,20 +6,32 @@ The tests share two servers. Each test changes only its own database.
 from __future__ import annotations
 
 import json
+import os
 import socket
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from dev.clients.kubectl import wait
 from tests.compat.checks import assert_contains
-from tests.compat.postgres import Server, archiver, recorded_server, workspace
-from tests.compat.recorders.state_0_6 import PROJECT_DATABASE, import_sides, list_backups
+from tests.compat.postgres import DATABASE, Server, archiver, recorded_server, workspace
 from tests.compat.release import V0_6, Checkout
 
 RECORDED = V0_6.read("state")
 ROWS = "SELECT * FROM note ORDER BY id"
+PROJECT_DATABASE = "blog"
+
+
+def list_backups(project: Checkout, env: dict[str, str]) -> list[Any]:
+    """Return the project's backups, with folders that are relative to it."""
+    backups = project.json("backups", env=env)["backups"]
+    for backup in backups:
+        backup["folder"] = os.path.relpath(backup["folder"], project.working_directory)
+    return backups
+
+
 product = Checkout()
 
 
@@ -32,7 +44,7 @@ def state() -> Iterator[Path]:
 @pytest.fixture(scope="module")
 def source(state: Path) -> Iterator[Server]:
     server = recorded_server(state / "source")
-    with archiver(product, server, state / "wal-store", state / "throw-away.key"), server.running():
+    with archiver(server, state / "wal-store", state / "throw-away.key"), server.running():
         yield server
 
 
@@ -85,7 +97,7 @@ def test_import_follows_a_new_password_with_its_stored_address(source: Server, t
     moved = f"replace(state, '{RECORDED['import']['source_socket']}', '{source.data}')"
     target.sql(f"SET default_transaction_read_only = off; UPDATE matriarch_import.state SET state = {moved}")
     source.sql("ALTER ROLE app PASSWORD 'rotated'; INSERT INTO note VALUES (2, 'pending')")
-    sides = import_sides(source, target, "rotated")
+    sides = ("--url", source.url(DATABASE, "app:rotated"), "--to", target.url(DATABASE, "app:throw-away"))
 
     status = product.json("import", "cutover", "--yes", *sides)
     product.output("import", "finish", "--yes", *sides)

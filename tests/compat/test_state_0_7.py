@@ -48,6 +48,39 @@ def test_every_state_of_the_sqlite_chain_is_restored(state: Path) -> None:
         assert sqlite.content(file) == expected["rows"]
 
 
+def test_sqlite_project_gets_its_key_and_its_store_out_of_the_work_tree(state: Path) -> None:
+    project = MountedProject(PROJECT, state / "sqlite")
+    file = state / "sqlite" / "app.db"
+    private = state / "sqlite" / ".matriarch"
+    env = {"XDG_DATA_HOME": str(state / "data")}
+    recorded = {path: path.read_bytes() for path in private.rglob("*.enc")}
+
+    def in_work_tree() -> list[str]:
+        listed = project.assessment(env)["problems"]
+        return [problem["reason"] for problem in listed if problem["type"] == "OutsideWorkTree"]
+
+    assert in_work_tree() == ["DefaultStoreInWorkTree", "KeyInWorkTree"]
+    assert not (state / "data").exists()
+    project.output("backup", env=env)
+    assert in_work_tree() == ["DefaultStoreInWorkTree"]
+    project.output("init", env=env)
+    assert in_work_tree() == []
+    sqlite.execute(file, "INSERT INTO note (body) VALUES ('after the copy')")
+    expected = sqlite.content(file)
+    assert [store["ok"] for store in project.json("backup", env=env)["stores"]] == [True, True]
+    assert {path: path.read_bytes() for path in recorded} == recorded
+    assert (private / "backup.key").exists()
+
+    shutil.rmtree(private)
+    file.unlink()
+    project.output("restore", "--yes", env=env)
+    assert sqlite.content(file) == expected
+    project.output("backup", env=env)
+    earliest = RECORDED["sqlite"]["states"][0]
+    project.output("restore", "--yes", "--target-time", earliest["time"], env=env)
+    assert sqlite.content(file) == earliest["rows"]
+
+
 def test_sqlite_changes_continue_from_the_released_backup(state: Path) -> None:
     project = MountedProject(PROJECT, state / "sqlite")
     file = state / "sqlite" / "app.db"

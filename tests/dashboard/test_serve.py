@@ -19,7 +19,7 @@ from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres
 from tests.sqlite.support import NOTES, execute
 from tests.sqlite.support import query as read_column
-from tests.web.support import TOKEN, token_option
+from tests.support.serve import TOKEN, token_option
 
 TABLE = '"' + MARKUP.replace('"', '""') + '"'
 

@@ -33,6 +33,7 @@ PORTABLE_TOOLS = (
     "id",
     "jq",
     "mkdir",
+    "openssl",
     "sleep",
     "uname",
 )

@@ -6,9 +6,9 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import msgspec
 import pytest
 
-from matriarch.common.documents import from_document
 from matriarch.common.volume_usage import VolumeMeter
 from matriarch.insights.history import DAY, HOUR, HistoryStore, Usage
 from matriarch.reports.forecast import FORECAST_PATH, Forecasts
@@ -26,7 +26,7 @@ async def test_forecasts_reach_the_document_the_metrics_and_the_report(primary, 
     await primary.sql(TABLE, database="app")
     monitor = start_monitor(primary)
     status, document = await monitor.get(FORECAST_PATH)
-    assert (status, from_document(Forecasts, document).forecasts, len(document["notes"])) == (200, (), 1)
+    assert (status, msgspec.convert(document, Forecasts).forecasts, len(document["notes"])) == (200, (), 1)
 
     with closing(HistoryStore(primary.paths.volume / "monitor" / "history.db")) as store:
 
@@ -43,7 +43,7 @@ async def test_forecasts_reach_the_document_the_metrics_and_the_report(primary, 
     monitor = start_monitor(primary)
     status, document = await monitor.get(FORECAST_PATH)
     assert status == 200, document
-    result = from_document(Forecasts, document)
+    result = msgspec.convert(document, Forecasts)
     disk, connections, _, sequence = result.forecasts
     assert disk.next_day.value == pytest.approx(volume[0], rel=0.05)
     assert connections.limit < int(await primary.value("SHOW max_connections"))

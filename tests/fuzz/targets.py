@@ -22,6 +22,8 @@ from functools import cache
 from itertools import product
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.postgresql.basebackup.file_map import FileMap
 from matriarch.backup.postgresql.dump import directory_objects as members
 from matriarch.backup.postgresql.load import loader
@@ -34,7 +36,6 @@ from matriarch.backup.postgresql.wal_archive.names import parse as wal_name
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.common.jsonclass import decode
 from matriarch.common.progress import ProgressTracker
 from matriarch.postgres.timeline import parse_history
 from matriarch.repository import catalog, manifest, manifest_reader, names
@@ -188,7 +189,7 @@ def details(data: bytes) -> None:
     except (ValueError, RecursionError):
         return
     with contextlib.suppress(ValueError, TypeError):  # what `Manifest.open` turns into Corrupt
-        decode(Details, value)
+        msgspec.convert(value, Details)
 
 
 def file_map(data: bytes) -> None:

@@ -19,6 +19,7 @@ from datetime import UTC, datetime
 from typing import Any
 from unittest import mock
 
+import msgspec
 import zstandard
 
 from matriarch.backup.postgresql.basebackup.file_map import VERSION, Directory, File, FileMap, Pack, Piece
@@ -345,7 +346,7 @@ def _write_manifest(store: Memory, body: Body, details: Details, dek: Dek | None
     plain[f"body-{body.id}"] = canonical(json.loads(written.raw)["body"])
     if dek is not None:
         opened = FullManifest.parse(written.raw, where=written.key).open([KEK])
-        plain[f"details-{body.id}"] = canonical(manifest.encode(opened.details))
+        plain[f"details-{body.id}"] = canonical(msgspec.to_builtins(opened.details))
 
 
 def segment(name: WalName) -> bytes:

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import contextlib
 import os
-import subprocess
-import sys
 import time
 from datetime import UTC, datetime
 from pathlib import Path
 
 from typer.testing import CliRunner
 
-from dev.clients.kubectl import wait
 from dev.host import PROJECT
-from dev.machine.ports import free_port
 from matriarch.cli.main import build_app
+from tests.compat.release import Checkout
 from tests.health.surfaces import Surfaces
 from tests.sqlite.support import execute, query
-from tests.unit.cli.project.support import KEY, json_output, run
-from tests.web.support import TOKEN, Server, token_option
+from tests.support.serve import TOKEN, Serve
+from tests.unit.cli.project.support import KEY, in_home, json_output, run
 
 ROWS_PER_WRITE = 400
 
@@ -70,7 +67,7 @@ class Project:
         return json_output("backup")
 
     def data_of(self, backup):
-        (path,) = Path(".matriarch/backups").rglob(f"*{backup['id']}*.enc")
+        (path,) = in_home("backups").rglob(f"*{backup['id']}*.enc")
         return path
 
     def add_migration(self, name, sql):
@@ -90,24 +87,10 @@ class Project:
     def rows_before(self, moment):
         return ROWS_PER_WRITE * sum(written < moment for written in self.written)
 
-    @contextlib.contextmanager
     def serving(self):
         """Run `matriarch serve` in the project."""
-        server = Server(free_port("127.0.0.1"), Path("serve.log").absolute())
-        command = [sys.executable, "-m", "matriarch.cli.main", "serve", "--port", str(server.port)]
-        command += token_option(Path())
         environment = os.environ | {"PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(Path.cwd())}
-        with server.log.open("w") as log:
-            process = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
-        try:
-            output = server.log.read_text
-            wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=120, show=output)
-            assert process.poll() is None, output()
-            yield server
-        finally:
-            process.terminate()
-            process.wait(60)
-        assert "Traceback" not in output()
+        return Serve(Checkout().command("serve"), Path.cwd(), environment)
 
     @contextlib.contextmanager
     def surfaces(self):

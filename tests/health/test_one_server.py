@@ -20,7 +20,7 @@ from matriarch.backup.sqlite import backup as sqlite_backup
 from matriarch.repository import completion
 from tests.health.project import Project, run_any
 from tests.health.surfaces import Expected, faulty, problems_of, sound
-from tests.unit.cli.project.support import KEY, run
+from tests.unit.cli.project.support import KEY, in_home, run
 
 OTHER_KEY = KEY[::-1]
 BOTH = ("sqlite", "postgresql")
@@ -103,8 +103,8 @@ def key_replaced_and_backed_up(project):
 
 def store_emptied(project):
     project.init()
-    shutil.rmtree(".matriarch/backups")
-    Path(".matriarch/backups").mkdir()
+    shutil.rmtree(in_home("backups"))
+    in_home("backups").mkdir()
 
 
 def credentials_changed(project):

@@ -15,7 +15,7 @@ from dev.clusters.install import CHART, NAMESPACE, RELEASE, Helm
 from dev.host import PROJECT, DevError, run
 from dev.servers import apiserver
 from dev.toolchain import programs
-from tests.compat.release import V0_4
+from tests.compat.release import LATEST
 
 TARGET = (RELEASE, "--namespace", NAMESPACE)
 CLUSTER_CRD = "databaseclusters.matriarch.dev"
@@ -39,8 +39,8 @@ def helm_3(kubectl):
 
 @pytest.fixture(scope="module")
 def old_sources(tmp_path_factory):
-    """The sources of 0.4.0, whose CRDs and roles differ from the current ones."""
-    return V0_4.check_out(tmp_path_factory.mktemp("release"))
+    """The sources of the latest release, whose CRDs differ from the current ones."""
+    return LATEST.check_out(tmp_path_factory.mktemp("release"))
 
 
 def assert_installed(kubectl, sources):

@@ -29,7 +29,7 @@ IMAGE_REFERENCE = re.compile(r"[-.:\w/]+/(?:operator|postgres|postgres-18|postgr
 
 @pytest.fixture(scope="module")
 def host(tmp_path_factory):
-    """The registry's address. Each build gives a new image, and that for 18 has an outdated package."""
+    """The registry's address. Each build gives a new image."""
 
     def build(recipe):
         program = tmp_path_factory.mktemp("image") / recipe.name
@@ -44,7 +44,7 @@ def host(tmp_path_factory):
         patch.setattr(images, "build", build)
         patch.setattr(citus, "build", lambda postgres: build(images.Recipe(citus.NAME, PROJECT)))
         patch.setattr(start_check, "check", lambda kind, image: "")
-        patch.setattr(start_check, "outdated", lambda image: ["pgvector"] if "postgres-18" in image else [])
+        patch.setattr(start_check, "outdated", lambda image: [])
         yield f"localhost:{port}"
 
 
@@ -224,10 +224,12 @@ def test_a_release_is_not_overwritten(host, dist, tmp_path):
     )
 
 
-def test_a_strict_release_pushes_nothing_if_one_image_is_outdated(host, tmp_path):
-    planned = release.plan(f"{host}/strict")
+@pytest.mark.parametrize("name", ["postgres", "postgres-18", "cli"])
+def test_a_release_pushes_nothing_if_one_image_is_outdated(host, name, tmp_path, monkeypatch):
+    monkeypatch.setattr(start_check, "outdated", lambda image: ["pgvector"] if f"/{name}:" in image else [])
+    planned = release.plan(f"{host}/outdated")
     with pytest.raises(DevError, match="pgvector"):
-        release.publish(planned, tmp_path, strict=True)
+        release.publish(planned, tmp_path)
     assert not any(release_images.exists(planned.reference(name), plain_http=True) for name in planned.images)
 
 

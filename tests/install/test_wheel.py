@@ -99,10 +99,10 @@ def test_the_wheel_has_every_file_of_the_package(wheel: Path) -> None:
         assert {str(path.relative_to(sources)) for path in files} <= set(archive.namelist())
 
 
-def test_the_released_extras_stay_valid(wheel: Path) -> None:
+def test_the_documented_extras_exist(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         metadata = message_from_bytes(archive.read(f"matriarch-{__version__}.dist-info/METADATA"))
-    assert set(metadata.get_all("Provides-Extra", [])) >= {"cli", "operator", "postgres", "dev"}
+    assert set(metadata.get_all("Provides-Extra", [])) >= {"operator", "dev"}
 
 
 def test_directory_backup_reports_missing_c_library(scripts, tmp_path):

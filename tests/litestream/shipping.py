@@ -17,8 +17,8 @@ from matriarch.backup.sqlite.litestream.recovery import ShippedDatabase
 from matriarch.backup.sqlite.litestream.sidecar import Sidecar
 from matriarch.backup.sqlite.shipping_state import read_state
 from matriarch.common.cancellation import StopFlag
-from matriarch.decide.sqlite.litestream import ShippingState
-from matriarch.jobs.litestream import ShippingSpec
+from matriarch.decide.sqlite.shipping import ShippingState
+from matriarch.jobs.shipping_spec import ShippingSpec
 from matriarch.repository.spec import StoreSpec
 
 

@@ -16,7 +16,7 @@ from dev.servers.s3 import S3Server
 from matriarch.backup.sqlite.litestream import config, sidecar
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.jobs.litestream import ShippingSpec
+from matriarch.jobs.shipping_spec import ShippingSpec
 from matriarch.repository.stores.factory import open_store
 from tests.litestream.shipping import Shipping, execute, read_notes, wait_until
 

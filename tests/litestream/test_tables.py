@@ -9,8 +9,8 @@ import pytest
 
 from matriarch.backup.sqlite.litestream import jobs
 from matriarch.common.errors import Refused
-from matriarch.jobs.litestream import ShippedTarget
 from matriarch.jobs.runner import Job
+from matriarch.jobs.shipping_spec import ShippedTarget
 from matriarch.jobs.spec import JobSpec, TablesTask, VerifyTask
 from matriarch.repository.spec import ClusterIdentity
 from tests.litestream.shipping import Shipping, execute, read_notes

@@ -33,7 +33,7 @@ def advised_allowances(project: Project, allowed: list[str], rehearsal: Rehearsa
         return rehearsal.verified
 
     try:
-        project.deploy(allow_destructive=allowed, rehearses=bool(rehearsal), before_changes=rehearsal and check)
+        project.deploy(allow_destructive=allowed, may_rehearse=bool(rehearsal), before_changes=rehearsal and check)
     except MatriarchError as error:
         if error.reason != "DestructiveMigration":
             raise

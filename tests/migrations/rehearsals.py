@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+import msgspec
+
 from matriarch.backup.postgresql.dump import backup as postgresql_backup
 from matriarch.backup.sqlite import backup as sqlite_backup
 from matriarch.common.database_url import sqlite_path
-from matriarch.common.jsonclass import decode, encode
 from matriarch.jobs.spec import BackupTask
 from matriarch.migrations.database import open_database
 from matriarch.migrations.rehearsal import Rehearsal, rehearse
@@ -43,5 +44,5 @@ def back_up_and_rehearse(project: Project) -> Rehearsal:
 
     rehearsal = asyncio.run(run())
     assert list(scratch.iterdir()) == []
-    assert decode(Rehearsal, encode(rehearsal)) == rehearsal
+    assert msgspec.convert(msgspec.to_builtins(rehearsal), Rehearsal) == rehearsal
     return rehearsal

@@ -55,16 +55,6 @@ def test_a_backup_from_before_the_last_deploy_states_its_limits(sqlite):
     assert check(sqlite, "--url", sqlite.url)["not_checked"] == []
 
 
-@pytest.mark.parametrize("sql", ["DROP TABLE visit", "DROP TABLE visit; VACUUM"])
-def test_a_refused_deploy_suggests_a_rehearsal_before_an_allowance(sqlite, sql):
-    def advised(*options):
-        return re.findall(r"--[a-z-]+", deploy(sqlite, *options, reason="DestructiveMigration")["error"]["message"])
-
-    sqlite.prepare(START, sql)
-    assert advised("--no-backup") == ["--rehearse", "--allow-destructive"]
-    assert advised("--store", "store", "--rehearse") == ["--allow-destructive"]
-
-
 def test_a_url_is_copied_and_only_touched_tables_are_read(project, monkeypatch):
     read = set()
     store = Scratch.store

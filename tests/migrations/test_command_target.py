@@ -204,10 +204,77 @@ def test_a_variable_that_is_declared_as_the_applications_gets_the_target(target,
 
 @pytest.mark.parametrize("reads_first", [False, True])
 def test_a_script_may_read_a_second_database(target, other, reads_first):
-    if reads_first:
-        other.sql("ALTER TABLE guest RENAME TO visitor")
-        steps = ("LEGACY_URL", "SELECT note FROM visitor", "DATABASE_URL", DROP)
-    else:
-        steps = ("DATABASE_URL", DROP, "LEGACY_URL", "SELECT note FROM guest")
+    read = ("LEGACY_URL", "SELECT note FROM guest")
+    steps = (*read, "DATABASE_URL", DROP) if reads_first else ("DATABASE_URL", DROP, *read)
     deploy(target, "--store", "store", *script(target, f"LEGACY_URL={full_url(other)}\n", *steps))
-    assert target.sql("SELECT * FROM guest") == [(1,)]
+    assert_only_target_changed(target, other)
+
+
+def test_a_script_that_writes_to_a_second_database_runs_only_without_a_rehearsal(target, other):
+    steps = ("DATABASE_URL", DROP, "LEGACY_URL", "UPDATE guest SET id = id * 100")
+    command = script(target, f"LEGACY_URL={full_url(other)}\n", *steps)
+    report = deploy(target, "--store", "store", *command, reason="RehearsalFailed")
+    assert "LEGACY_URL" in report["error"]["message"]
+    assert other.sql("SELECT id FROM guest") == [(1,)]
+    deploy(target, "--store", "store", "--no-rehearse", *command)
+    assert other.sql("SELECT id FROM guest") == [(100,)]
+
+
+def shell(project, code):
+    (project.root / "migrate.sh").write_text(f"set -e\n{code}\n")
+    return ("--url", project.url, "--yes", "--no-backup", "--tool", "command", "--", "sh", "migrate.sh")
+
+
+PIECES = 'PGPASSWORD=${0}_PASSWORD psql -h "${0}_HOST" -p "${0}_PORT" -U "${0}_USER" "${0}_NAME"'
+
+
+@on_postgresql
+@pytest.mark.parametrize(
+    ("variables", "psql"),
+    [
+        ({"OLD": "host={host} port=5432 dbname={dbname} user=app"}, 'psql "$OLD"'),
+        ({"OLD": "postgres://app@/{dbname}?host={host}&port=5432"}, 'psql "$OLD"'),
+        ({"OPTIONS": "-X -d postgres://app@/{dbname}?host={host}&port=5432"}, "psql $OPTIONS"),
+        ({"OLD_DB_HOST": "{host}", "OLD_DB_NAME": "{dbname}", "OLD_DB_USER": "app"}, PIECES.format("OLD_DB")),
+        ({"OLD_HOST": "{host}", "OLD_NAME": "{dbname}", "OLD_USER": "app"}, PIECES.format("OLD")),
+    ],
+)
+def test_a_check_finds_a_second_database_in_any_spelling(target, other, variables, psql, monkeypatch):
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value.format_map(parse_url(other.url).settings))
+    move = f"psql -c 'SELECT 1'; {psql} -c 'BEGIN READ WRITE; TRUNCATE guest; COMMIT'"
+    report = check(target, *shell(target, move), reason="RehearsalFailed")
+    assert any(name in report["error"]["message"] for name in variables)
+    assert other.sql("SELECT * FROM guest") == [(1, "keep")]
+
+
+@on_postgresql
+def test_a_server_is_needed_only_if_the_command_uses_it(target, tmp_path, monkeypatch):
+    monkeypatch.setenv("SHADOW_DATABASE_URL", f"postgresql://app@/shadow?host={tmp_path}")
+    monkeypatch.setenv("REDIS_URL", "redis://cache/0")
+    check(target, *shell(target, 'test "$REDIS_URL" = redis://cache/0; psql -c "SELECT 1"'))
+    report = check(target, *shell(target, 'psql "$SHADOW_DATABASE_URL" -c "SELECT 1"'), reason="RehearsalFailed")
+    assert "SHADOW_DATABASE_URL" in report["error"]["message"]
+
+
+@pytest.mark.parametrize("project", ["sqlite"], indirect=True)
+@pytest.mark.parametrize(("sql", "reason"), [("PRAGMA journal_mode = WAL", None), (DROP, "RehearsalFailed")])
+def test_a_file_is_recognised_by_its_content(target, other, sql, reason, monkeypatch):
+    shutil.copy(other.root / "other.db", target.root / "archive.data")
+    monkeypatch.setenv("ARCHIVE", "archive.data")
+    monkeypatch.setenv("CACHE_DATABASE_PATH", "cache.db")
+    run = "python -c 'import sqlite3, sys; sqlite3.connect(sys.argv[1], uri=True).execute(sys.argv[2])'"
+    code = f'{run} $DATABASE_URL "VACUUM"; {run} $CACHE_DATABASE_PATH "{CREATE}"; {run} $ARCHIVE "{sql}"'
+    check(target, *shell(target, code), reason=reason)
+    assert (target.root / "archive.data").read_bytes() == (other.root / "other.db").read_bytes()
+    assert not (target.root / "cache.db").exists()
+
+
+@on_postgresql
+def test_a_script_that_sources_its_dotenv_file_gets_the_copies(target, other):
+    dotenv = f"export DATABASE_URL='{target.url}'\nLEGACY_URL='{other.url}'\n"
+    (target.root / ".env").write_text(dotenv)
+    code = '. ./.env; psql "$DATABASE_URL" -c "TRUNCATE guest"; psql "$LEGACY_URL" -c "TRUNCATE guest"'
+    check(target, *shell(target, code), reason="RehearsalFailed")
+    assert (target.sql("SELECT id FROM guest"), other.sql("SELECT id FROM guest")) == ([(1,)], [(1,)])
+    assert (target.root / ".env").read_text() == dotenv

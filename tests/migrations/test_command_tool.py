@@ -99,8 +99,11 @@ class Pod:
         return (await self._with_tool(job_handlers.run_migrate(None, task), command, variables)).ok
 
     async def rehearse(self, copy, *command, **variables):
-        rehearsal = command_tool.rehearse(copy, OPTIONS.image, lambda: command_tool.run(copy.url, OPTIONS))
-        return (await self._with_tool(rehearsal, command, variables)).failure is None
+        return (await self.rehearsal(copy, *command, **variables)).failure is None
+
+    async def rehearsal(self, copy, *command, **variables):
+        rehearsal = command_tool.rehearse(copy, OPTIONS.image, lambda: command_tool.run_on_copy(copy, OPTIONS))
+        return await self._with_tool(rehearsal, command, variables)
 
     async def _with_tool(self, handler, command, variables):
         exchange = self.folder / "exchange"
@@ -215,3 +218,41 @@ async def test_without_its_login_a_command_runs_only_if_no_policy_hides_rows(pod
     assert await pod.deploy("psql", "-c", ";".join(PROTECTED)), pod.output
     result = await job_handlers.run_migrate(None, MigrateTask(action="deploy", options=OPTIONS))
     assert (result.reason, result.migration.untouched) == ("DatabaseRefused", True)
+
+
+async def test_a_rehearsal_finds_the_protections_that_a_command_loses(pod):
+    policy = "CREATE POLICY own ON {t} USING ({t}_f());"
+    enable = "ALTER TABLE {t} ENABLE ROW LEVEL SECURITY;"
+    force = "ALTER TABLE {t} FORCE ROW LEVEL SECURITY;"
+    start = f"""CREATE TABLE {{t}} (id int);
+        CREATE FUNCTION {{t}}_f() RETURNS boolean LANGUAGE sql RETURN true;
+        CREATE FUNCTION {{t}}_g() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN new; END';
+        CREATE TRIGGER stamp BEFORE UPDATE ON {{t}} EXECUTE FUNCTION {{t}}_g(); {policy} {enable} {force}"""
+    by_name = "DROP POLICY own ON {t}; DROP TRIGGER stamp ON {t};"
+    cascade = "DROP FUNCTION {t}_f, {t}_g CASCADE;"
+    replace = "ALTER TABLE {t} RENAME TO {t}_old; CREATE TABLE {t} (LIKE {t}_old INCLUDING ALL);"
+    changes = {
+        "cascaded": cascade,
+        "named": by_name + cascade,
+        "dropped": "DROP TABLE {t} CASCADE;" + cascade,
+        "renamed": "ALTER POLICY own ON {t} RENAME TO mine; ALTER TABLE {t} RENAME TO other;",
+        "replaced": "DROP POLICY own ON {t};" + policy + replace,
+        "unforced": replace + policy + enable,
+        "restored": replace + policy + enable + force,
+    }
+    pod.sql(*(f"DO $$ BEGIN {start.format(t=table)} END $$" for table in changes), user="app")
+    sql = "".join(change.format(t=table) for table, change in changes.items())
+    async with await pod.copy() as copy:
+        rehearsal = await pod.rehearsal(copy, "psql", "-c", f"{sql} CREATE TABLE added ()")
+        assert rehearsal.failure is None, pod.output
+        assert await pod.rehearse(copy, "pg_dump", "--schema-only"), pod.output
+    assert "public.added" in pod.output
+    assert "matriarch_drops" not in pod.output
+    assert sorted(loss.object_name for _, loss in rehearsal.unallowed(())) == [
+        "cascaded.own",
+        "cascaded.stamp",
+        "replaced.forced-row-security",
+        "replaced.own",
+        "replaced.row-security",
+        "unforced.forced-row-security",
+    ]

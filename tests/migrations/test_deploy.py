@@ -6,10 +6,10 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+import msgspec
 import pytest
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.jsonclass import decode, encode
 from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed, DeployResult, deploy
 from matriarch.migrations.plan import Plan
@@ -38,7 +38,7 @@ def test_pending_migrations_apply_once_and_in_order(project: Project) -> None:
     project.add("003_comment", "INSERT INTO guest VALUES (3, 'x;y') -- no semicolon")
     result = project.deploy()
     assert [migration.name for migration in result.applied] == ["001_start", "002 it's \\ empty", "003_comment"]
-    assert decode(DeployResult, encode(result)) == result
+    assert msgspec.convert(msgspec.to_builtins(result), DeployResult) == result
     assert project.deploy().applied == ()
     assert project.plan().up_to_date
     assert project.sql("SELECT mail FROM guest WHERE id = 3") == [("x;y",)]

@@ -90,7 +90,7 @@ def test_a_cascade_is_followed_into_other_schemas_and_partitions(postgresql, sql
         CREATE VIEW v AS TABLE part; CREATE VIEW w AS TABLE v""",
         sql,
     )
-    (applied,) = postgresql.deploy().applied
+    (applied,) = postgresql.deploy(allow_destructive=["2:t.n"]).applied
     assert {loss.object_name for loss in applied.side_effects} == expected
 
 

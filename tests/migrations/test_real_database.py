@@ -14,6 +14,7 @@ from dev import migration_tools
 from dev.applications.packages import npm_packages
 from dev.applications.urls import sqlite_file, with_host
 from dev.host import run
+from dev.migration_tools import prisma
 from matriarch.backup.postgresql import installed_tools
 from matriarch.sql.url import parse_url
 from tests.migrations.checks import check, deploy, matriarch
@@ -35,6 +36,15 @@ def app(project, monkeypatch):
     monkeypatch.setenv("PATH", f"{migration_tools.python_tools()}{os.pathsep}{npm_packages().search_path}")
     monkeypatch.chdir(project.root)
     return project
+
+
+@pytest.fixture
+def without_namespaces(app, monkeypatch):
+    """As in a container, which may not create a mount namespace."""
+    refusing = app.root / "bin/unshare"
+    refusing.parent.mkdir()
+    refusing.symlink_to(shutil.which("false"))
+    monkeypatch.setenv("PATH", str(refusing.parent), prepend=os.pathsep)
 
 
 def node_url(app):
@@ -103,7 +113,13 @@ def test_a_literal_url_is_undone_from_the_projects_store(app):
     matriarch(app, "backup")
 
 
-def test_dotenvs_override_is_undone_without_a_project(app):
+def test_dotenvs_override_gets_the_copy(app):
+    prepare_drizzle(app, preamble="require('dotenv').config({ override: true });")
+    check(app, "--url", app.url, *DRIZZLE, reason=LOSS)
+    assert is_intact(app)
+
+
+def test_dotenvs_override_is_undone_without_a_project(app, without_namespaces):
     prepare_drizzle(app, preamble="require('dotenv').config({ override: true });")
 
     result = matriarch(app, "migrate", "check", "--empty", app.engine, "-o", "json", *DRIZZLE, expect=1)
@@ -113,7 +129,7 @@ def test_dotenvs_override_is_undone_without_a_project(app):
     assert is_intact(app)
 
 
-def test_knex_gets_the_copy_in_pieces_and_is_stopped_if_it_overrides_them(app):
+def test_knex_gets_the_copy_in_pieces_and_is_stopped_if_it_overrides_them(app, without_namespaces):
     def add_migration(name, sql):
         code = f"exports.up = knex => knex.raw({sql!r}); exports.down = async () => {{}};"
         (app.root / f"migrations/{name}.js").write_text(code)
@@ -186,7 +202,30 @@ def test_a_missing_server_is_reported_before_the_backup(postgresql, monkeypatch)
     monkeypatch.setenv("PATH", str(postgresql.root))
     monkeypatch.setattr(installed_tools, "INSTALL_FOLDERS", ())
     monkeypatch.setattr(installed_tools, "system_names", lambda: ["debian"])
-    for command in (["check"], ["deploy", "--rehearse", "--store", "store"]):
+    for command in (["check"], ["deploy", "--store", "store"]):
         result = matriarch(postgresql, "migrate", *command, "--url", postgresql.url, expect=1)
         assert re.search(r"apt install postgresql-\d+`", result.stderr)
     assert not (postgresql.root / "store").exists()
+
+
+def test_prismas_usual_settings_are_rehearsed(postgresql, server):
+    cli = prisma.ensure()
+    server.sql(f"CREATE DATABASE {postgresql.root.name} OWNER app")
+    settings = {
+        "DATABASE_URL": with_host(postgresql.url),
+        "DIRECT_URL": with_host(postgresql.url),
+        "SHADOW_DATABASE_URL": with_host(server.url(postgresql.root.name, "app")),
+        "REDIS_URL": "redis://localhost/0",
+    }
+    (postgresql.root / ".env").write_text("".join(f'{name}="{value}"\n' for name, value in settings.items()))
+    (postgresql.root / "prisma/schema.prisma").write_text("""datasource db {
+        provider = "postgresql"
+        url = env("DATABASE_URL")
+        directUrl = env("DIRECT_URL")
+        shadowDatabaseUrl = env("SHADOW_DATABASE_URL")
+    }""")
+    postgresql.prepare(f"{CREATE}; {FILL}", "UPDATE guest SET id = id * 100")
+    variables = [f"{name}={value}" for name, value in cli.variables.items() if name != "PATH"]
+    command = ("env", *variables, *cli.command, "migrate", "deploy")
+    report = deploy(postgresql, "--store", "store", "--yes", *COMMAND, *command)
+    assert (bool(report["rehearsal"]), postgresql.sql("SELECT id FROM guest")) == (True, [(100,)])

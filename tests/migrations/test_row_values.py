@@ -9,11 +9,11 @@ import sys
 import pytest
 
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.decide.migration.advice import ROLLED_BACK
 from matriarch.decide.public_errors import public_message
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import JobSpec
+from matriarch.migrations.history import ROLLED_BACK
 from matriarch.migrations.rehearsal import check_rehearsal
 from tests.migrations.failing_rows import MEMBERS, ROW, raising, run_job
 from tests.migrations.rehearsals import back_up_and_rehearse

@@ -182,7 +182,7 @@ def test_a_condition_on_the_row_may_empty_a_larger_table_with_a_warning(project:
 def test_the_command_names_each_table_that_became_empty(project: Project) -> None:
     undone = "SAVEPOINT s; DELETE FROM t WHERE id < 9; ROLLBACK TO s; DELETE FROM t WHERE id = 2"
     project.prepare(START, undone, "DELETE FROM t WHERE id - id = 0", "SELECT 1")
-    output = project.run("deploy", "--store", "backups").stderr
+    output = project.run("deploy", "--store", "backups", "--no-rehearse").stderr
     assert re.findall(r"warning: (\d): .* all rows of (\w)", output) == [("3", "t"), ("3", "u")]
 
 

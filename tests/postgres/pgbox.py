@@ -51,6 +51,7 @@ TOOLS = (
     "pg_recvlogical",
     "psql",
     "pg_dump",
+    "pgbench",
 )
 
 # A shebang cannot contain a path with spaces. The shell starts Python instead, from a line that Python reads as a

@@ -104,10 +104,10 @@ class Pooler:
 def write_settings(
     folder: Path,
     port: int,
-    service: Service,
+    service: Service | Box,
     mode: str,
     *,
-    reset: bool = False,
+    reset: bool = True,
     size: int = 10,
     **options: dict[str, str],
 ) -> Path:

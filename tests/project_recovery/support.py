@@ -27,6 +27,12 @@ def run_suggested_command(done, *more):
     return run(*shlex.split(advice[1]), *more)
 
 
+def acknowledge_saved_key(refused):
+    """Add the line that a command has printed to the project's settings."""
+    with Path("matriarch.env").open("a") as file:
+        file.write(re.search(r"MATRIARCH_ACKNOWLEDGED=\S+", refused.output)[0] + "\n")
+
+
 def count_items(server, database="shop"):
     return server.sql("SELECT count(*) FROM item", database=database)[0][0]
 

@@ -13,7 +13,7 @@ from matriarch.common.errors import Refused
 from matriarch.repository.stores.local import LocalDirectory
 from tests.project_recovery.support import assert_healthy, serve_backup, serve_restore, write_env_file
 from tests.sqlite.support import execute
-from tests.unit.cli.project.support import json_output, run
+from tests.unit.cli.project.support import KEY, in_home, json_output, run
 
 ROWS = "WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < 90) SELECT id FROM n"
 
@@ -76,9 +76,9 @@ def test_the_last_backup_with_data_stays_for_one_more_period(sql, monkeypatch):
 
 
 def test_the_data_may_be_only_in_the_bucket(sql, bucket):
-    Path(".env").write_text(Path(".env").read_text() + bucket)
+    Path(".env").write_text(Path(".env").read_text() + f"{bucket}BACKUP_ENCRYPTION_KEY={KEY}")
     run("init")
-    shutil.rmtree(".matriarch/backups")
+    shutil.rmtree(in_home("backups"))
     sql("DELETE FROM note")
-    run("backup", "--store", ".matriarch/backups")
+    run("backup", "--store", str(in_home("backups")))
     assert "[BackupAmbiguous]" in run("restore", "--yes", code=2).stderr

@@ -29,7 +29,7 @@ from tests.project_recovery.support import (
     write_env_file,
 )
 from tests.sqlite.support import NOTES, execute, query
-from tests.unit.cli.project.support import KEY, json_output, run
+from tests.unit.cli.project.support import KEY, in_home, json_output, run
 
 
 def backup_names():
@@ -64,7 +64,7 @@ def test_backups_continue_after_a_restore_onto_a_new_server(new_server):
     assert backup_names() == [newest, *older]
 
     Path("new.key").write_text(KEY)
-    run("keys", "rotate", "--store", ".matriarch/backups", "--new-key", "new.key")
+    run("keys", "rotate", "--store", str(in_home("backups")), "--new-key", "new.key")
     for name, rows in ((older[1], 50), ("latest", 51)):
         run("restore", "--yes", "--backup", name, "--key-file", "new.key")
         assert count_items(new) == rows
@@ -126,16 +126,17 @@ def test_a_prefix_above_the_store_of_an_operator_only_gets_a_warning():
 
 def test_a_colleague_only_reads_the_bucket(bucket, tmp_path):
     settings = dict(line.split("=", 1) for line in bucket.split())
-    for folder, lines in (("production", bucket), ("laptop", "")):
+    for folder, lines in (("production", f"{bucket}BACKUP_ENCRYPTION_KEY={KEY}"), ("laptop", "")):
         (tmp_path / folder).mkdir()
         os.chdir(tmp_path / folder)
         execute(Path("app.db"), NOTES)
         write_env_file("file:./app.db", lines)
         run("init")
     Path("app.db").unlink()
+    Path("production.key").write_text(KEY)
     run(
         *("restore", "--store", f"s3://{settings['BACKUP_S3_BUCKET']}", "--endpoint", settings["BACKUP_S3_ENDPOINT"]),
-        *("--key-file", "../production/.matriarch/backup.key"),
+        *("--key-file", "production.key"),
         AWS_ACCESS_KEY_ID=settings["BACKUP_S3_ACCESS_KEY"],
         AWS_SECRET_ACCESS_KEY=settings["BACKUP_S3_SECRET_KEY"],
     )
@@ -158,6 +159,7 @@ def test_a_project_that_was_only_moved_keeps_its_folder(tmp_path):
 
 @pytest.mark.parametrize("changes_settings_first", [False, True])
 def test_backups_continue_after_a_move(new_server, bucket, changes_settings_first):
+    bucket += f"BACKUP_ENCRYPTION_KEY={KEY}"
     execute(Path("app.db"), NOTES)
     write_env_file("file:./app.db", bucket)
     run("init")
@@ -236,6 +238,6 @@ def test_a_restore_in_kubernetes_finds_the_generation_of_its_backup(new_server):
     run("init")
     write_env_file(with_shop(new_server()).url("shop"))
     run("backup", "--same-database")
-    spec = StoreSpec(local=LocalStore(path=".matriarch/backups"))
+    spec = StoreSpec(local=LocalStore(path=str(in_home("backups"))))
     job = SimpleNamespace(store=open_store(spec), spec=SimpleNamespace(required_store=spec), stop=None)
     assert [Job.find_cluster(job, name)[1] for name in ("latest", backup_names()[1])] == ["generation-2", None]

@@ -10,7 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.project_recovery.support import assert_healthy, assert_refused, run_suggested_command, write_env_file
+from tests.project_recovery.support import (
+    acknowledge_saved_key,
+    assert_healthy,
+    assert_refused,
+    run_suggested_command,
+    write_env_file,
+)
 from tests.sqlite.support import execute, query
 from tests.unit.cli.project.support import json_output, run
 
@@ -63,17 +69,18 @@ def write(path, text):
 
 
 @pytest.mark.parametrize("engine", ["sqlite", "postgresql"])
-def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request):
+def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request, monkeypatch):
     def new_machine(name):
         os.chdir(tmp_path)
         git("clone", "origin.git", name)
         os.chdir(name)
+        monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / f"{name}-data"))
         machine = SqliteMachine() if engine == "sqlite" else PostgresMachine(request.getfixturevalue("new_server")())
         write_env_file(machine.url, bucket)
         return machine
 
     def recover(key):
-        write(re.search(r"Copy their key to (\S+),", run("init", code=2).output)[1], key)
+        write(re.search(r"create (\S+) with it", run("init", code=2).output)[1], key)
         restored = run_suggested_command(run("init"), "--yes")
         assert_refused("PrefixOwnedByAnother")  # The restore alone does not take over the bucket.
         run_suggested_command(restored)
@@ -85,6 +92,7 @@ def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request)
     write(".gitignore", ".env\n*.db*\n")
     write("prisma/schema.prisma", f'datasource db {{\n provider = "{engine}"\n url = env("DATABASE_URL")\n}}')
     write("prisma/migrations/1_item/migration.sql", "CREATE TABLE item (id integer PRIMARY KEY);")
+    acknowledge_saved_key(run("init", code=1))
     saved_key = Path(re.search(r"Keep a copy of (\S+)", run("init").output)[1]).read_text()
     run("migrate", "deploy")
     first.execute("INSERT INTO item VALUES (1)")

@@ -15,7 +15,7 @@ from tests.compat.release import Checkout
 from tests.reading import application
 from tests.reading.databases import OWNER, PostgresDatabase, SqliteDatabase
 from tests.reading.host import Host, User
-from tests.web.support import token_option
+from tests.support.serve import token_option
 
 ROOT = User("root")
 PATIENCE = 240.0  # seconds; the machine may be busy
@@ -60,7 +60,12 @@ class Project:
         self._home = folder / "home"
         self._log = folder / "command.log"
         self._environment = PRODUCT.environment(
-            {"PATH": f"{programs}:/usr/bin:/bin", "HOME": str(self._home), "TMPDIR": "/tmp"}
+            {
+                "PATH": f"{programs}:/usr/bin:/bin",
+                "HOME": str(self._home),
+                "XDG_DATA_HOME": str(self._home / "data"),
+                "TMPDIR": "/tmp",
+            }
         )
         self._mount_points = host.temporary_files()
 
@@ -102,7 +107,7 @@ class Project:
         return self._log.read_text()
 
     def stored(self, pattern: str) -> int:
-        return len(list(self.folder.glob(f".matriarch/backups/{pattern}")))
+        return len(list(self._home.glob(f"data/matriarch/*/backups/{pattern}")))
 
     def temporary_files(self) -> set[Path]:
         return self.host.temporary_files() - self._mount_points

@@ -25,7 +25,7 @@ from tests.reading.commands import DASHBOARD, INIT, LEFT_OUT, SERVE, TABLE, Read
 from tests.reading.databases import OWNER, PostgresDatabase, SqliteDatabase
 from tests.reading.host import User, new_host
 from tests.reading.project import PATIENCE, PRODUCT, ROOT, Application, Project
-from tests.web.support import TOKEN
+from tests.support.serve import TOKEN
 
 ANOTHER = User("daemon", member_of=OWNER.name)
 USERS = {"owner": OWNER, "another": ANOTHER, "root": ROOT}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from matriarch.api.cluster.bootstrap import BOOTSTRAP_SPEC
 from matriarch.api.cluster.sqlite import SQLITE_SPEC
 from matriarch.postgres.config.reserved_parameters import refusal
 from tests.specs.api_manifests import AZURE, GCS, REPLICA, S3, SQLITE, InvalidManifest, Object, invalid_cluster
@@ -45,7 +46,7 @@ _POSTGRESQL_ONLY: dict[str, Object] = {
     ".services": {"services": []},
     ".backup.walArchive": {"backup": {"stores": [{"name": "main", "s3": S3}], "walArchive": {"enabled": True}}},
 }
-_SQLITE_MESSAGES = {rule.field: rule.message for rule in SQLITE_SPEC}
+_SQLITE_MESSAGES = {rule.field: rule.message for rule in (*SQLITE_SPEC, *BOOTSTRAP_SPEC)}
 
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _NO_VALUES = {"topologyKey": "zone", "labelSelector": {"matchExpressions": [{"key": "app", "operator": "In"}]}}
@@ -164,10 +165,10 @@ CLUSTERS: tuple[InvalidManifest, ...] = (
         "bootstrap.fromStore reads the cluster's own stores: set backup.stores",
     ),
     invalid_cluster(
-        "fromFolder alone",
-        {"bootstrap": {"fromFolder": "prod/orders-7412345678901234567"}},
+        "fromFolder with Never",
+        {"bootstrap": {"fromFolder": "prod/orders-7412345678901234567", "fromStore": "Never"}, **_store(s3=S3)},
         "spec.bootstrap.fromFolder",
-        "fromFolder needs fromStore: set it to Required or IfPresent",
+        "fromFolder contradicts fromStore Never: remove one of them",
     ),
     invalid_cluster(
         "database renamed",

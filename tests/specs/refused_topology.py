@@ -33,7 +33,7 @@ TOPOLOGY: tuple[InvalidManifest, ...] = (
         },
         "spec.bootstrap.fromStore",
         "bootstrap.fromStore does not apply to a multi-primary or sharded cluster, because its members are restored"
-        " together, by a Restore: remove it",
+        " together, by a Restore: remove it, or set it to Never",
     ),
     invalid_cluster(
         "writers on PostgreSQL 18",

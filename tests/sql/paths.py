@@ -72,7 +72,7 @@ def rehearsal(sample: Sample, source: SqlServer, target: SqlServer, folder: Path
 def online_import(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -> None:
     sample.configure(target)
     target.create_database()
-    sides = ("--from", source.url("postgres"), "--to", target.url("postgres"), "--yes", "--timeout", 20)
+    sides = ("--url", source.url("postgres"), "--to", target.url("postgres"), "--yes", "--timeout", 20)
     definitions = source.contents()["definitions"]
     matriarch("import", "start", *sides)
     source.sql(sample.writes)
@@ -85,7 +85,7 @@ def online_import(sample: Sample, source: SqlServer, target: SqlServer, folder: 
 def export(sample: Sample, source: SqlServer, target: SqlServer, folder: Path) -> None:
     sample.create(target)
     erase(target)
-    matriarch("topology", "export", "--from", source.url("postgres"), "--to", target.url())
+    matriarch("topology", "export", "--url", source.url("postgres"), "--to", target.url())
     assert_same(target.contents(), source.contents())
     target.sql(sample.writes)
 

@@ -205,7 +205,7 @@ def test_copy_of_either_side_of_an_import_is_writable(source, target):
     source.create_database()
     source.sql("CREATE TABLE note (id int PRIMARY KEY); INSERT INTO note VALUES (1)")
     target.create_database()
-    sides = ("--from", source.url("postgres"), "--to", target.url("postgres"), "--yes", "--timeout", 60)
+    sides = ("--url", source.url("postgres"), "--to", target.url("postgres"), "--yes", "--timeout", 60)
     matriarch("import", "start", *sides)
     matriarch("import", "cutover", *sides)
 

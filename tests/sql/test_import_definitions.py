@@ -30,7 +30,7 @@ INSERT INTO child VALUES (1);
 def sides(source, target):
     source.create_database()
     target.create_database()
-    return "--from", source.url("postgres"), "--to", target.url("postgres")
+    return "--url", source.url("postgres"), "--to", target.url("postgres")
 
 
 def test_null_defaults_are_no_difference(source, target, sides):

@@ -34,7 +34,7 @@ def test_a_cutover_waits_for_the_last_write_before_the_pause(source, target, mon
 
     monkeypatch.setattr(switch, "_close_live_side", write_and_close)
     target.create_database()
-    sides = ("--from", source.url("postgres"), "--to", target.url("postgres"), "--yes")
+    sides = ("--url", source.url("postgres"), "--to", target.url("postgres"), "--yes")
     matriarch("import", "start", *sides)
     matriarch("import", "cutover", *sides)
     unlock.join(60)

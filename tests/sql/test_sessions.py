@@ -34,7 +34,7 @@ def test_a_move_outlasts_the_transaction_timeout(target, tmp_path):
     target.sql("ALTER DATABASE shop SET transaction_timeout = '1s'")
     with contextlib.closing(sqlite3.connect(tmp_path / "app.db")) as file:
         file.executescript("CREATE TABLE t (id integer PRIMARY KEY); INSERT INTO t VALUES (1)")
-    matriarch("move", "--from", f"file:{tmp_path}/app.db", "--to", target.url())
+    matriarch("move", "--url", f"file:{tmp_path}/app.db", "--to", target.url())
     assert target.sql("TABLE t") == ["1"]
 
 
@@ -73,7 +73,7 @@ def test_a_rollback_keeps_null_elements_and_the_settings_of_the_login(source, ta
         server.create_database()
     source.sql("CREATE TABLE t (tags text[] PRIMARY KEY)")
     source.sql("ALTER ROLE postgres IN DATABASE shop SET array_nulls = off", "postgres")
-    sides = ("--from", source.url("postgres"), "--to", target.url("postgres"), "--yes")
+    sides = ("--url", source.url("postgres"), "--to", target.url("postgres"), "--yes")
     matriarch("import", "start", *sides)
     matriarch("import", "cutover", *sides)
     target.sql("INSERT INTO t VALUES (ARRAY[NULL])")

@@ -76,6 +76,7 @@ class Project:
         self.store = LocalDirectory(LocalStore(path=str(folder / "store")))
         self.store_options = ["--store", "store"]
         self.environment = {"PATH": os.defpath, "PYTHONPATH": SOURCE, "TMPDIR": str(self.temporary)}
+        self.environment["XDG_DATA_HOME"] = os.environ.get("XDG_DATA_HOME", str(folder / "data"))
 
     def backup(self, path: Path | None = None, **options: Any) -> OpenedManifest:
         options = {"key": self.key, "scratch": self.temporary, **options}
@@ -123,7 +124,7 @@ def exercise_every_command(project: Project) -> None:
         (b["id"], "sqlite") for b in reversed(backups)
     ]
     assert project.json("verify")["whole"]
-    assert project.json("verify", "--against", url)["differences"] == {}
+    assert project.json("verify", "--url", url)["differences"] == {}
     assert project.json("drill", "--query", "SELECT count(*) = 3 FROM note")["queries"] == 1
 
     new_key = project.folder / "new-key"

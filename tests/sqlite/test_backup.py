@@ -81,7 +81,7 @@ def test_text_with_nul_and_invalid_utf8(project: Project) -> None:
     inserts = "".join(f"INSERT INTO memo VALUES (CAST(x'{body}' AS TEXT));" for body in bodies)
     execute(project.database, f"CREATE TABLE memo (body TEXT NOT NULL); {inserts}")
     assert query(round_trip(project), "SELECT hex(body) FROM memo") == bodies
-    assert project.json("verify", "--against", "file:dev.db")["differences"] == {}
+    assert project.json("verify", "--url", "file:dev.db")["differences"] == {}
 
 
 @pytest.mark.parametrize("journal", ["WAL", "DELETE"])
@@ -121,7 +121,7 @@ def test_schema_that_needs_the_applications_own_code(project: Project) -> None:
     assert project.backup().body.rows == 2
     assert project.restore(project.folder / "copy.db").rows == 2
     assert project.run("drill").returncode == 0
-    assert project.json("verify", "--against", "file:dev.db")["differences"] == {}
+    assert project.json("verify", "--url", "file:dev.db")["differences"] == {}
 
 
 @pytest.mark.parametrize("offset", [0, 4096], ids=["header", "page"])

@@ -65,7 +65,6 @@ def test_missing_file_is_not_created_and_prismas_file_is_named(project: Project)
         ("restore", "--to", URL, "--target-lsn", "0/3000148"),
         ("restore", "--to", URL, "--database", "app"),
         ("drill", "--wal-archive"),
-        ("expire", "--window-days", "7"),
         ("verify", "--recovery"),
     ],
     ids=" ".join,
@@ -81,7 +80,7 @@ def test_postgresql_flags_are_refused_by_name(notes: Project, arguments: tuple[s
     [
         ("restore", "--to", "postgresql://postgres@%2Fnonexistent/app"),
         ("restore", "--to-directory", "data"),
-        ("verify", "--against", "postgresql://postgres@%2Fnonexistent/app"),
+        ("verify", "--url", "postgresql://postgres@%2Fnonexistent/app"),
     ],
     ids=" ".join,
 )
@@ -119,7 +118,7 @@ def test_restore_over_another_database_needs_in_place(notes: Project) -> None:
 )
 def test_verify_against_finds_a_change(notes: Project, change: str) -> None:
     execute(notes.database, change)
-    result = notes.run("verify", "--against", URL, "-o", "json")
+    result = notes.run("verify", "--url", URL, "-o", "json")
     assert (result.returncode, len(json.loads(result.stdout)["differences"]["dev.db"])) == (Exit.DEGRADED, 1)
 
 

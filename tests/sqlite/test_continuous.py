@@ -12,7 +12,6 @@ import pytest
 
 from dev.clients.kubectl import wait
 from matriarch.repository.crypto.keys import Kek
-from tests.compat.release import V0_6, Checkout
 from tests.postgres.backup.commands import run_decryptor
 from tests.sqlite.pages import after_last_state, change_sets, dump, new_shipper, time_of, write_and_ship
 from tests.sqlite.support import NOTES, execute, query
@@ -303,16 +302,6 @@ def test_decryptor_restores_states(project, times):
     assert second.name in run_decryptor("verify", project.key_file, store, fails=True)
     run_decryptor("backup", project.key_file, store, project.folder / "bad", "--time", times[2], fails=True)
     assert list((project.folder / "bad").iterdir()) == []
-
-
-def test_release_0_6_reads_a_store_with_chains(project, times, tmp_path_factory):
-    release = Checkout(V0_6.check_out(tmp_path_factory.mktemp("release"))).inside(project.folder)
-    options = ("--store", "store", "--key-file", project.key_file)
-    assert release.json("verify", *options)["whole"]
-    assert release.json("restore", "--to", "file:a.db", *options)["rows"] == 2
-    release.json("backup", "--url", URL, *options)
-    assert release.json("expire", "--keep-count", "2", *options)["deleted"] == []
-    assert project.json("restore", "--to", "file:b.db", "--target-time", times[1])["rows"] == 4
 
 
 def test_stop_reports_commits_that_it_cannot_store(served):

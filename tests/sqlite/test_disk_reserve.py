@@ -47,7 +47,7 @@ def test_backup_stops_at_the_reserve(project, free, reason):
     "command",
     [
         ("drill",),
-        ("verify", "--against", URL),
+        ("verify", "--url", URL),
         ("restore", "--to", "file:./copy.db"),
         ("restore", "--to", URL, "--table", "note", "--into-schema", "old"),
     ],

@@ -49,12 +49,12 @@ def test_retire_changes_nothing_and_fails_while_a_backup_needs_the_old_key(proje
     new_key.write_text(secrets.token_hex(32))
     rotate = ("keys", "rotate", "--new-key", str(new_key))
     before = stored()
-    early = project.run(*rotate, "--retire", "-o", "json")
+    early = project.run(*rotate, "--dry-run", "-o", "json")
     assert (early.returncode, len(json.loads(early.stdout)["notOpened"])) == (Exit.DEGRADED, 1)
     assert stored() == before
 
     project.json(*rotate)
-    assert project.json(*rotate, "--retire")["notOpened"] == []
+    assert project.json(*rotate, "--dry-run")["notOpened"] == []
     project.key_file = new_key
     project.json("restore", "--to", "file:./copy.db")
     assert query(project.folder / "copy.db", "SELECT body FROM note") == ["first", "second"]

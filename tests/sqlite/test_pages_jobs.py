@@ -13,8 +13,8 @@ from matriarch.backup.sqlite import pod
 from matriarch.backup.sqlite.pages import sidecar
 from matriarch.backup.sqlite.shipping_state import read_state
 from matriarch.jobs.drill_spec import DrillQuery, DrillTask
-from matriarch.jobs.litestream import PAGES_RUN_FOLDER, ShippedTarget, ShippingSpec
 from matriarch.jobs.runner import Job
+from matriarch.jobs.shipping_spec import PAGES_RUN_FOLDER, ShippedTarget, ShippingSpec
 from matriarch.jobs.spec import JobSpec, RestoreTask, TablesTask, VerifyTask
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.resources.sqlite_objects import PAGES_RUN_PATH

@@ -11,7 +11,7 @@ import pytest
 from dev.servers import gcs, s3
 from tests.sqlite.support import query
 from tests.unit.cli.project import support
-from tests.unit.cli.project.support import KEY, URL, json_output, run
+from tests.unit.cli.project.support import KEY, URL, in_home, json_output, run
 
 database = support.database
 
@@ -34,7 +34,7 @@ def test_three_stores_at_once_and_a_restore_after_losing_the_disk(database, tmp_
         run("init")
         run("backup")
         assert [len(store["deleted"]) for store in json_output("expire", "--keep-count", "1")["stores"]] == [1, 1, 1]
-        shutil.rmtree(".matriarch")
+        shutil.rmtree(in_home("backups"))
         for options in ((), ("--store", "s3://offsite")):
             database.unlink()
             run("restore", *options)

@@ -32,7 +32,7 @@ def test_the_command_restores_a_dropped_table_once(project: Project) -> None:
     execute(project.database, f"{NOTES} CREATE VIEW recent AS SELECT * FROM note")
     project.backup()
     execute(project.database, "DROP TABLE note")
-    command = ("restore", "--to", "file:./dev.db", "--into-schema", "old", "--folder", "scratch", "--table")
+    command = ("restore", "--to", "file:./dev.db", "--into-schema", "old", "--scratch", "scratch", "--table")
 
     mistyped = project.run(*command, "notes")
     assert (mistyped.returncode, '"note"' in mistyped.stderr) == (Exit.NOT_FOUND, True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from matriarch.postgres.member_passwords import FILE_NAME, derived_password
+from matriarch.postgres.member_passwords import derived_password
 from tests.topology.servers import Servers
 
 _CATALOGS = """
@@ -23,14 +23,3 @@ async def catalogs_with_passwords(servers: Servers, member: str) -> set[str]:
             for (table,) in await session.fetch(_CATALOGS)
             if await session.fetchval(f"SELECT count(*) FROM {table} t WHERE t::text ~ $1", pattern)
         }
-
-
-def remove_password_files(servers: Servers) -> None:
-    """Make the members look as they do with an image before 0.4."""
-    for primary in servers.primaries.values():
-        (primary.paths.tls / FILE_NAME).unlink()
-
-
-async def write_password_files(servers: Servers) -> None:
-    for primary in servers.primaries.values():
-        await primary.server.lifecycle.reload_tls()

@@ -7,6 +7,7 @@ import json
 import subprocess
 import sys
 
+import asyncpg
 import pytest
 
 from matriarch.common.errors import Refused
@@ -76,7 +77,7 @@ async def test_a_sharded_cluster_refuses_a_dump_and_exports_all_rows(servers, tm
 
     await execute(superuser, 'ALTER TABLE "Other one"."Tag" ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY')
     assert await refusal(export([source], target)) == "PermissionDenied"
-    arguments = ["topology", "export", "--from", superuser, "--to", target, "--replace", "-o", "json"]
+    arguments = ["topology", "export", "--url", superuser, "--to", target, "--replace", "-o", "json"]
     printed = await asyncio.to_thread(
         subprocess.check_output, [sys.executable, "-m", "matriarch.cli.main", *arguments], timeout=120
     )
@@ -109,3 +110,22 @@ async def test_writers_must_all_be_named_and_equal(servers):
     await write(writers[1], 1)
     assert await refusal(export(writers, target)) == "SourceChanged"
     assert await execute(target, "SELECT count(*) FROM post") == 22
+
+
+async def test_no_materialized_view_keeps_the_result_of_the_empty_tables(servers):
+    schema = """
+        CREATE TABLE t (id int PRIMARY KEY);
+        CREATE FUNCTION total() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM public.t';
+        CREATE MATERIALIZED VIEW counted AS SELECT total() AS n;
+        CREATE MATERIALIZED VIEW a_double AS SELECT 2 * n AS n FROM counted;
+        CREATE MATERIALIZED VIEW failing AS SELECT 1 / (id - 1) AS n FROM t;
+    """
+    source = await ordinary_database(servers, f"{schema} INSERT INTO t VALUES (1), (2), (3);")
+    target = await ordinary_database(servers, schema)
+
+    (warning,) = (await export([source], target)).warnings
+
+    assert await execute(target, "TABLE a_double") == 6
+    assert ("failing" in warning, "counted" in warning) == (True, False)
+    with pytest.raises(asyncpg.ObjectNotInPrerequisiteStateError):
+        await execute(target, "TABLE failing")

@@ -1,4 +1,4 @@
-"""A Kubernetes cluster for the upgrade test, with the images of the latest release and of the present sources."""
+"""A Kubernetes cluster for each upgrade test, with the images of two releases and of the present sources."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dev.clusters import cluster, install
 from dev.clusters.ownership import own_namespace
 from dev.containers import images
 from dev.host import PROJECT, DevError
-from tests.compat.release import LATEST
+from tests.compat.release import LATEST, V0_6, Release
 
 CLUSTER_NAME = os.environ.get("TEST_CLUSTER", "upgrade")
 ARTIFACTS = PROJECT / "build" / "upgrade"
@@ -42,17 +42,17 @@ class Version:
         )
 
 
-@pytest.fixture
-def release_sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
+@pytest.fixture(scope="session")
+def release_sources(tmp_path_factory: pytest.TempPathFactory) -> dict[Release, Path]:
     try:
-        return LATEST.check_out(tmp_path_factory.mktemp("release"))
+        return {release: release.check_out(tmp_path_factory.mktemp("release")) for release in (V0_6, LATEST)}
     except DevError as error:
         pytest.fail(str(error), pytrace=False)
 
 
 @pytest.fixture
-def kube_cluster(release_sources: Path) -> Iterator[cluster.KubeCluster]:
-    """A new Kubernetes cluster. It depends on the release's sources so that a shallow clone fails before it starts."""
+def kube_cluster(release_sources: dict[Release, Path]) -> Iterator[cluster.KubeCluster]:
+    """A new Kubernetes cluster. It depends on the releases' sources so that a shallow clone fails before it starts."""
     cluster.down(CLUSTER_NAME)  # a run that was killed may have left an upgraded operator
     try:
         yield cluster.up(CLUSTER_NAME)
@@ -67,11 +67,18 @@ def present(kube_cluster: cluster.KubeCluster) -> Version:
 
 
 @pytest.fixture
-def released(kube_cluster: cluster.KubeCluster, release_sources: Path) -> Version:
-    operator, postgres = (
-        kube_cluster.load(images.build(images.Recipe(n, release_sources))) for n in ("operator", "postgres")
-    )
-    return Version(kube_cluster.kubeconfig, release_sources / "helm" / "matriarch", operator, postgres)
+def released(kube_cluster: cluster.KubeCluster, release_sources: dict[Release, Path]) -> Version:
+    return _built(kube_cluster, release_sources[LATEST])
+
+
+@pytest.fixture
+def too_old(kube_cluster: cluster.KubeCluster, release_sources: dict[Release, Path]) -> Version:
+    return _built(kube_cluster, release_sources[V0_6])
+
+
+def _built(kube_cluster: cluster.KubeCluster, sources: Path) -> Version:
+    operator, postgres = (kube_cluster.load(images.build(images.Recipe(n, sources))) for n in ("operator", "postgres"))
+    return Version(kube_cluster.kubeconfig, sources / "helm" / "matriarch", operator, postgres)
 
 
 @pytest.fixture

@@ -7,22 +7,20 @@ PostgreSQL image. The PostgreSQL image follows in a rolling update.
 from __future__ import annotations
 
 import time
-import uuid
 from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from bench.common.load import Load
-from dev.clients.kubectl import Kubectl, Object, wait
-from dev.clients.product import Cluster, one_shot, resource, s3_store
+from dev.clients.kubectl import Kubectl, condition, wait
+from dev.clients.product import Cluster, cluster_manifest, one_shot, resource
 from dev.clusters import install
 from dev.clusters.cluster import KubeCluster
 from tests.upgrade.application import Application
 from tests.upgrade.conftest import Version
+from tests.upgrade.steps import TIMEOUT, back_up, backup_settings, fail_over, images_of, wait_for_image
 
-BUCKET = "upgrade"
-TIMEOUT = 300.0  # seconds for each step
 FAILOVER = {"stallTimeout": "30s", "silenceTimeout": "5s"}
 OWNER_PASSWORD = "throw-away"
 
@@ -53,21 +51,17 @@ def test_upgrade_under_write_load(
         wait_for_image(cluster.kubectl, namespace, released.postgres_image)
         application.check_unchanged()
         application.deploy_backfill("on_old_image")
+        fail_over(cluster)
         load.flowing(more=50)
+        cluster.wait_ready(timeout=TIMEOUT)
+        assert condition(cluster.get(), "ImageSupported") == {}
 
         present.install()
         wait_for_image(cluster.kubectl, namespace, present.postgres_image)
         cluster.wait_ready(timeout=TIMEOUT)
         load.flowing(more=50)
 
-        old_primary = cluster.primary
-        cluster.kubectl.delete("pod", old_primary, namespace, "--grace-period=0", "--force")
-        wait(
-            "a new primary",
-            lambda: cluster.status().get("primary") not in (None, "", old_primary),
-            timeout=TIMEOUT,
-            show=cluster.describe,
-        )
+        fail_over(cluster)
         load.flowing(more=50)
         failed_over_at = datetime.now(UTC)
         load.stop()
@@ -81,34 +75,38 @@ def test_upgrade_under_write_load(
     assert cluster.status()["effective"]["failover"] == FAILOVER
     wait_for_recovery_window(cluster, recovery_target, failed_over_at)
     assert cluster.credentials()["password"] == OWNER_PASSWORD
+    check_unsaved_key(cluster)
     restore(cluster, "by-new-image", recovery_target, rows_at_target, present.postgres_image)
 
 
 def create_cluster(kube_cluster: KubeCluster, namespace: str) -> Cluster:
-    """Create three instances with a pooler, an S3 store and WAL archiving."""
+    """Create three instances with a pooler, an S3 store and WAL archiving. The release generates their key."""
     kubectl = Kubectl(kube_cluster.kubeconfig)
-    server = kube_cluster.s3()
-    server.make_bucket(BUCKET)
-    keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
-    for name, data in {"s3": keys, "owner": {"password": OWNER_PASSWORD}}.items():
-        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
-        kubectl.apply(secret, namespace=namespace)
-    store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
-    cluster = Cluster(kubectl, namespace, "orders")
-    cluster.apply(
-        backup={"stores": [store], "walArchive": {"store": "offsite"}},
+    password = {"password": OWNER_PASSWORD}
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "owner"}, "stringData": password}
+    manifest = cluster_manifest(
+        "orders",
+        backup=backup_settings(kube_cluster, namespace),
         pooler={"instances": 1, "parameters": {"default_pool_size": 15}},
         failover=FAILOVER,
         disruptionBudget=False,
         passwords={"owner": {"secretKeyRef": {"name": "owner"}}},
     )
+    kubectl.apply(secret, manifest, namespace=namespace)
+    cluster = Cluster(kubectl, namespace, "orders")
     cluster.wait_ready(timeout=TIMEOUT)
     return cluster
 
 
-def back_up(cluster: Cluster, name: str, **spec: object) -> Object:
-    backup = resource("Backup", name, {"cluster": cluster.name, "method": "physical", **spec})
-    return one_shot(cluster.kubectl, backup, cluster.namespace, timeout=TIMEOUT)
+def check_unsaved_key(cluster: Cluster) -> None:
+    """The key that the release generated stays in use, but no recovery point is stated until it is saved."""
+    assert condition(cluster.get(), "BackupKeySaved")["reason"] == "NotSaved"
+    assert "recoverableUntil" not in cluster.status()
+    backup = back_up(cluster, "new-image", method="logical")
+    first = cluster.kubectl.require("backup", "released", cluster.namespace)
+    assert backup["status"]["keyId"] == first["status"]["keyId"]
+    cluster.kubectl.run("annotate", "secret", "orders-backup-key", "matriarch.dev/saved=true", "-n", cluster.namespace)
+    wait("a recovery point", lambda: cluster.status().get("recoverableUntil"), timeout=TIMEOUT, show=cluster.describe)
 
 
 def mark_recovery_target(load: Load) -> tuple[datetime, set[int]]:
@@ -157,23 +155,3 @@ def restore(cluster: Cluster, name: str, target: datetime, expected: set[int], i
     assert {row[0] for row in copy.database().rows("SELECT id FROM outage_writes")} == expected, "restored rows differ"
     assert images_of(copy.pod(copy.primary)) == {image}
     cluster.kubectl.delete("databasecluster", name, cluster.namespace)
-
-
-def images_of(pod: Object) -> set[str]:
-    return {container["image"] for container in (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])}
-
-
-def wait_for_image(kubectl: Kubectl, namespace: str, image: str) -> None:
-    """Wait until all Pods of a namespace, except those that have finished, have this image and no other."""
-
-    def running() -> dict[str, set[str]]:
-        pods = [pod for pod in kubectl.list("pod", namespace) if pod["status"]["phase"] not in ("Succeeded", "Failed")]
-        return {pod["metadata"]["name"]: images_of(pod) for pod in pods}
-
-    wait(
-        f"all Pods of {namespace} on {image}",
-        lambda: set().union(*running().values()) == {image},
-        timeout=TIMEOUT,
-        poll=1,
-        show=lambda: str(running()),
-    )

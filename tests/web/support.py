@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import http.client
-import json
 import os
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from dev.clients.kubectl import wait
 from dev.generate import openapi
 from dev.host import PROJECT
-from dev.machine.ports import free_port
-from matriarch.web.routes import BACKUPS, ROUTES
+from matriarch.web.routes import ROUTES
+from tests.support.serve import Serve
 
 KEY = "5f" * 16 + "0123456789abcdef" * 2
-TOKEN = "token-of-the-tests"
 # A plain `pip install .` has none of the operator's dependencies.
 _MAIN = """
 import sys
@@ -29,57 +24,6 @@ sys.modules.update(dict.fromkeys(["kopf", "prometheus_client", "tzdata"]))
 from matriarch.cli.main import main
 main()
 """
-
-
-def token_option(folder: Path) -> list[str]:
-    """Save TOKEN in `folder`, and return the option that gives it to `serve`."""
-    file = folder.absolute() / "serve.token"
-    file.touch(mode=0o600)
-    file.write_text(f"{TOKEN}\n")
-    return ["--token-file", str(file)]
-
-
-@dataclass(frozen=True)
-class Server:
-    port: int
-    log: Path
-    token: str | None = TOKEN
-
-    def request(self, method: str, path: str, body: object = None, **headers: str) -> http.client.HTTPResponse:
-        all_headers = {"Content-Type": "application/json"} | {name.replace("_", "-"): v for name, v in headers.items()}
-        if self.token is not None:
-            all_headers["Authorization"] = f"Bearer {self.token}"
-        with closing(http.client.HTTPConnection("localhost", self.port, timeout=60)) as connection:
-            connection.request(
-                method, path, None if body is None else json.dumps(body), all_headers | {"Connection": "close"}
-            )
-            return connection.getresponse()
-
-    def call(self, method: str, path: str, body: object = None, **headers: str) -> tuple[int, Any]:
-        with self.request(method, path, body, **headers) as response:
-            return response.status, json.load(response)
-
-    def get(self, path: str) -> Any:
-        status, body = self.call("GET", path)
-        assert status == 200, body
-        return body
-
-    def refusal(self, method: str, path: str, body: object = None, **headers: str) -> tuple[int, str]:
-        status, problem = self.call(method, path, body, **headers)
-        return status, problem.get("reason")
-
-    def finish(self, body: object, expected: str = "Complete", **headers: str) -> Any:
-        """Start a backup or a restore, and poll it until it has ended."""
-        status, started = self.call("POST", BACKUPS, body, **headers)
-        assert status == 202, started
-
-        def ended() -> Any:
-            found = self.get(started["watch"])
-            return found if found["completed"] else None
-
-        result = wait("the end of the operation", ended, timeout=120, show=self.log.read_text)
-        assert result["state"] == expected, result
-        return result
 
 
 def serve_arguments(folder: Path, *options: str, **variables: str) -> dict[str, Any]:
@@ -94,23 +38,11 @@ def serve_arguments(folder: Path, *options: str, **variables: str) -> dict[str, 
 @contextmanager
 def serving(
     folder: Path, url: str, *options: str, has_token: bool = True, exit_code: int = 0, **variables: str
-) -> Iterator[Server]:
-    server = Server(free_port("127.0.0.1"), folder / "serve.log", TOKEN if has_token else None)
-    if has_token:
-        options = (*token_option(folder), *options)
-    with server.log.open("w") as log:
-        arguments = serve_arguments(folder, "--url", url, "--port", str(server.port), *options, **variables)
-        process = subprocess.Popen(**arguments, stdout=log, stderr=log)
-    try:
-        output = server.log.read_text
-        wait("the server", lambda: "http://localhost" in output() or process.poll(), timeout=180, show=output)
-        assert process.poll() is None, output()
+) -> Iterator[Serve]:
+    arguments = serve_arguments(folder, "--url", url, *options, **variables)
+    with Serve(arguments["args"], folder, arguments["env"], has_token=has_token) as server:
         yield server
-    finally:
-        process.terminate()
-        code = process.wait(timeout=60)
-    assert code == exit_code, server.log.read_text()
-    assert "Traceback" not in server.log.read_text()
+    assert server.process.returncode == exit_code, server.output
 
 
 def fuzz_api(url: str, *options: str) -> None:

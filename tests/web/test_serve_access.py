@@ -9,7 +9,6 @@ import re
 import subprocess
 import sys
 import threading
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -28,7 +27,8 @@ from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.web.routes import BACKUPS, ROUTES
 from tests.sqlite.support import NOTES, execute, query
-from tests.web.support import KEY, TOKEN, Server, serve_arguments, serving
+from tests.support.serve import TOKEN, Client
+from tests.web.support import KEY, serve_arguments, serving
 
 URL = "file:./dev.db"
 CREATE = {"action": "create"}
@@ -63,8 +63,8 @@ def open_routes(server):
 def test_only_the_listed_routes_are_open(tmp_path, database, has_token):
     with serving(tmp_path, URL, "--allow-restore", has_token=has_token) as server:
         for token in (None, "wrong", TOKEN[:-1], "None"):
-            assert open_routes(replace(server, token=token)) == OPEN
-        script = replace(server, token=None)
+            assert open_routes(server.with_token(token)) == OPEN
+        script = server.with_token(None)
         assert script.refusal("POST", "/open", {})[0] == 401
         script.finish(CREATE)
         execute(database, "DROP TABLE note")
@@ -83,10 +83,10 @@ def test_the_dashboard_command_opens_serve_and_no_secret_is_exposed(tmp_path):
         link = subprocess.check_output(**arguments, text=True, timeout=120).strip()
         origin, _, key = link.partition("/#/?key=")
         assert origin == f"http://localhost:{server.port}"
-        assert replace(server, token=key).get(AUDIT)["parts"]
+        assert server.with_token(key).get(AUDIT)["parts"]
 
         opened = (tmp_path / "opened").read_text().strip()
-        stranger = replace(server, token=None)
+        stranger = server.with_token(None)
         with stranger.request("GET", opened.removeprefix(origin)) as first:
             assert origin + first.headers["Location"] == link
         with stranger.request("GET", opened.removeprefix(origin)) as second:
@@ -108,7 +108,7 @@ def test_the_dashboard_command_finds_a_projects_service(tmp_path):
         link = subprocess.check_output(**arguments, text=True, timeout=120).strip()
         origin, _, key = link.partition("/#/?key=")
         assert origin == f"http://localhost:{server.port}"
-        assert replace(server, token=key).get(AUDIT)["parts"]
+        assert server.with_token(key).get(AUDIT)["parts"]
         assert server.refusal("GET", AUDIT) == (401, "KeyRequired")
 
 
@@ -130,8 +130,8 @@ def test_the_dashboard_command_ignores_another_program_on_the_port_of_a_stopped_
             try:
                 port, key = re.search(r":(\d+)/#/\?key=(\S+)", dashboard.stdout.readline()).groups()
                 assert int(port) != server.port
-                assert Server(int(port), server.log, key).get(AUDIT)["parts"]
-                assert open_routes(Server(int(port), server.log, None)) == set()
+                assert Client(int(port), server.log, key).get(AUDIT)["parts"]
+                assert open_routes(Client(int(port), server.log, None)) == set()
             finally:
                 dashboard.terminate()
 
@@ -144,13 +144,13 @@ def test_a_terminal_gets_the_link(tmp_path):
         try:
             links = (re.search(r":(\d+)/#/\?key=([\w-]+)", line) for line in terminal)
             port, key = next(filter(None, links)).groups()
-            assert Server(int(port), Path(os.devnull), key).get(AUDIT)["parts"]
+            assert Client(int(port), Path(os.devnull), key).get(AUDIT)["parts"]
         finally:
             process.terminate()
             process.wait(60)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("ending", ["", "\n", "\r\n", " \n\n"])
 def test_a_token_file_is_read_as_editors_save_it(tmp_path, encoding, ending):
     (tmp_path / "token").write_bytes(f"aB3+/x_-9=={ending}".encode(encoding))
@@ -183,7 +183,7 @@ def test_backups_without_a_token_expire(tmp_path, database, monkeypatch, schedul
 
     with serving(tmp_path, URL, BACKUP_SCHEDULE=schedule, BACKUP_RETENTION_DAYS="10") as server:
         if schedule == "off":
-            replace(server, token=None).finish(CREATE)
+            server.with_token(None).finish(CREATE)
         wait("the backup", lambda: "BackupComplete" in server.log.read_text(), timeout=120, show=server.log.read_text)
         _, *old = (backup["name"] for backup in server.get(BACKUPS)["backups"])
         assert old == ["old-3", "old-4", "old-5", "old-40"]
@@ -201,7 +201,7 @@ def test_backups_without_a_token_cannot_fill_the_disk(tmp_path, database):
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=220m", "tmpfs", disk], check=True, timeout=60)
     try:
         with serving(tmp_path, URL) as server:
-            stranger = replace(server, token=None)
+            stranger = server.with_token(None)
             for number in range(6):
                 last = stranger.finish(CREATE, Idempotency_Key=str(number))
             assert stranger.refusal("POST", BACKUPS, CREATE) == (401, "TooManyAnonymousBackups")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 from dev.clients.kubectl import wait
@@ -65,7 +64,7 @@ def test_the_open_routes_do_not_name_a_guessable_password(target: Postgres, tmp_
             maintain = ["maintain", "--url", target.url(), "--task", "security-audit"]
             arguments = serve_arguments(tmp_path) | {"args": [sys.executable, "-m", "matriarch.cli.main", *maintain]}
             subprocess.run(**arguments, check=False, timeout=120)
-            stranger = replace(server, token=None)
+            stranger = server.with_token(None)
             for path in ("/api/database/audit", "/api/database/maintenance"):
                 assert "admin2" in str(server.get(path))
                 assert stranger.refusal("GET", path) == (401, "TokenRequired")

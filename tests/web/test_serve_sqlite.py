@@ -19,7 +19,8 @@ from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.web.routes import ACTIVITY, BACKUPS, MIGRATIONS, REPLICATION, ROUTES
 from tests.sqlite.support import NOTES, application_process, execute, query
-from tests.web.support import KEY, TOKEN, Server, fuzz_api, serve_arguments, serving
+from tests.support.serve import TOKEN, Client
+from tests.web.support import KEY, fuzz_api, serve_arguments, serving
 
 URL = "file:./dev.db"
 CREATE = {"action": "create"}
@@ -33,7 +34,7 @@ def database(tmp_path: Path) -> Path:
 
 
 @pytest.fixture(scope="module")
-def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
     """A server with one backup and one pending migration, and without --allow-restore."""
     folder = tmp_path_factory.mktemp("serve")
     execute(folder / "dev.db", NOTES)
@@ -129,7 +130,7 @@ def test_without_a_key_the_server_runs_but_takes_no_backup(tmp_path: Path, datab
         server.finish(RESTORE)
 
 
-def test_the_state_of_the_database_is_reported(server: Server) -> None:
+def test_the_state_of_the_database_is_reported(server: Client) -> None:
     (cluster,) = server.get("/api/clusters")["clusters"]
     assert (cluster["name"], cluster["engine"], cluster["health"]) == ("dev", "sqlite", "healthy")
     assert server.get("/api/database/overview?namespace=local&cluster=dev")["storage"]["databaseBytes"] == 8192
@@ -170,21 +171,21 @@ def test_plain_sql_migrations_are_reported(tmp_path: Path, database: Path) -> No
     ],
     ids=lambda value: str(value)[:40],
 )
-def test_refusals(server: Server, method: str, path: str, body: object, headers: Any, expected: Any) -> None:
+def test_refusals(server: Client, method: str, path: str, body: object, headers: Any, expected: Any) -> None:
     assert server.refusal(method, path, body, **headers) == expected
 
 
-def test_the_own_origin_is_accepted(server: Server) -> None:
+def test_the_own_origin_is_accepted(server: Client) -> None:
     assert server.call("GET", BACKUPS, Origin=f"http://localhost:{server.port}")[0] == 200
 
 
-def test_an_unknown_path_lists_the_known_ones(server: Server) -> None:
+def test_an_unknown_path_lists_the_known_ones(server: Client) -> None:
     status, problem = server.call("GET", "/api/database/backups")
     assert status == 404
     assert all(route.path in problem["message"] for route in ROUTES)
 
 
-def test_it_listens_only_on_loopback(server: Server) -> None:
+def test_it_listens_only_on_loopback(server: Client) -> None:
     sockets = subprocess.run(["ss", "-Hltn", f"sport = :{server.port}"], capture_output=True, text=True, check=True)
     addresses = {line.split()[3].rpartition(":")[0] for line in sockets.stdout.splitlines()}
     assert addresses - {"[::1]"} == {"127.0.0.1"}
@@ -200,12 +201,12 @@ def test_it_listens_only_on_loopback(server: Server) -> None:
         (("--url", "mysql://localhost/shop"), {}, "BadSpec"),
     ],
 )
-def test_a_bad_start_is_explained(server: Server, tmp_path: Path, options: Any, variables: Any, reason: str) -> None:
+def test_a_bad_start_is_explained(server: Client, tmp_path: Path, options: Any, variables: Any, reason: str) -> None:
     arguments = serve_arguments(tmp_path, "--url", URL, "--port", str(server.port), *options, **variables)
     result = subprocess.run(**arguments, capture_output=True, text=True, check=False, timeout=60)
     assert result.returncode != 0
     assert result.stderr.endswith(f"[{reason}]\n"), result.stderr
 
 
-def test_schemathesis_finds_no_fault(server: Server) -> None:
+def test_schemathesis_finds_no_fault(server: Client) -> None:
     fuzz_api(f"http://127.0.0.1:{server.port}", "--header", f"Authorization: Bearer {TOKEN}")

@@ -293,5 +293,5 @@ metadata:
     matriarch.dev/policy: secret-references
 spec:
   policyName: {{ $name }}-secrets
-  validationActions: [{{ .Values.admissionPolicies.secretReferences | default "Warn" }}, Audit]
+  validationActions: [{{ .Values.admissionPolicies.secretReferences | default "Deny" }}, Audit]
 {{- end }}

@@ -264,4 +264,4 @@ metadata:
     matriarch.dev/policy: secret-references
 spec:
   policyName: matriarch-secrets
-  validationActions: [Warn, Audit]
+  validationActions: [Deny, Audit]

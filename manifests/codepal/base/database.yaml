@@ -10,7 +10,7 @@ spec:
     rpo: user-data # 5 min; or project-data (15 min), analytics (1 h), or a duration such as 90s
     rto: critical # 15 min; or important (1 h), non-critical (4 h), or a duration
 ---
-# Backups are compressed and encrypted. The operator generates the key in the Secret codepal-backup-key.
+# Backups are compressed and encrypted. The key is in the Secret codepal-backup-key, which you create for a bucket.
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:
@@ -36,7 +36,6 @@ spec:
   source:
     configMap:
       name: codepal-migrations
-  rehearse: true
   # Stops the application during a release, so that the backup holds its last write. Remove this to keep it running.
   applicationSelector:
     matchLabels: {app: codepal}

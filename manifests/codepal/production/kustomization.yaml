@@ -1,4 +1,5 @@
-# CodePal on PostgreSQL. Name your bucket in store.yaml, and create the Secret codepal-s3.
+# CodePal on PostgreSQL. Name your bucket in store.yaml, and create the Secrets codepal-s3 and codepal-backup-key.
+# See docs/backup/stores.md, "Encryption", for the key.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: codepal-production

@@ -21,7 +21,7 @@ from matriarch.agent.primary import switchover_routing, upstream
 from matriarch.agent.primary.demotion import check_switchover_target
 from matriarch.agent.primary.successors import is_healthy_voter
 from matriarch.agent.probes import PORT as PROBES
-from matriarch.agent.probes import Probes
+from matriarch.agent.probes import serve_probes
 from matriarch.agent.standby.reconnect import reconnect
 from matriarch.agent.status import instance_status, is_counted, is_ready
 from matriarch.agent.tls import Tls, common_name
@@ -62,7 +62,7 @@ class Api:
         self._restart = restart
         self._summaries = SummarizerLag(instance.server.queries.summarizer_lag)
         self._runner: web.AppRunner | None = None
-        self._probes: Probes | None = None
+        self._probes: web.AppRunner | None = None
 
     async def start(self) -> None:
         app = web.Application(client_max_size=MAX_BODY)
@@ -88,12 +88,12 @@ class Api:
         self._runner = web.AppRunner(app, access_log=None)
         await self._runner.setup()
         await web.TCPSite(self._runner, port=PORT, ssl_context=self._tls.server, reuse_address=True).start()
-        self._probes = Probes({"/readyz": self._ready, "/livez": lambda: (True, "ok")}, PROBES)
+        self._probes = await serve_probes(self._ready, PROBES)
 
     async def close(self) -> None:
         await self._summaries.close()
         if self._probes is not None:
-            self._probes.close()
+            await self._probes.cleanup()
         if self._runner is not None:
             await self._runner.cleanup()
 
@@ -137,7 +137,7 @@ class Api:
         return status
 
     async def prevote(self, _: web.Request, body: dict[str, Any]) -> dict[str, Any]:
-        if body.get("test_health"):  # sent to this route, because older agents answer it too
+        if body.get("test_health"):
             return {"healthy": await is_healthy_voter(self._instance)}
         return await voting.prevote(self._instance, int(body["epoch"]))
 

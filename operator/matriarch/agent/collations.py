@@ -132,8 +132,5 @@ async def _scan(instance: Instance) -> None:
 
 
 def may_serve_reads(instance: Instance, status: dict[str, object]) -> bool:
-    """On the primary, return whether a replica with this status can use the indexes.
-
-    Agents of earlier releases do not check their ICU, so they get no clients after a rebuild.
-    """
+    """On the primary, return whether a replica with this status can use the indexes."""
     return not instance.collations.rebuilt or status.get("indexes") == "current"

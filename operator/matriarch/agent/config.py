@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+import msgspec
+
 from matriarch.agent.clock import SECOND
-from matriarch.common.documents import from_document
 from matriarch.common.errors import Refused
 from matriarch.common.store_kinds import Bucket, bucket_from_document
 from matriarch.decide.ha.timeouts import FailoverTimeouts
@@ -249,9 +250,9 @@ class ClusterConfig:
                 closed_by=str(doc.get("closed_by") or ""),
                 forget_replaced=tuple(map(str, doc.get("forget_replaced") or ())),
                 client_rules=normalize_rules(doc.get("pg_hba") or ()),
-                locale=from_document(ClusterLocale, doc.get("locale") or {}),
+                locale=msgspec.convert(doc.get("locale") or {}, ClusterLocale),
                 monitoring=bool(monitoring.get("enabled")),
-                metric_queries=tuple(from_document(CustomQuery, query) for query in monitoring.get("queries") or ()),
+                metric_queries=tuple(msgspec.convert(query, CustomQuery) for query in monitoring.get("queries") or ()),
                 version=major_version(doc.get("version") or VERSIONS[0]),
             )
         except (KeyError, TypeError, AttributeError, Refused) as e:

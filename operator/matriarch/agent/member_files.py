@@ -23,6 +23,7 @@ from typing import Any
 
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.files import fsync
 from matriarch.postgres.member_address import ADDRESS_FILE
 
 log = logging.getLogger(__name__)
@@ -106,7 +107,7 @@ class MemberFiles:
         self._address_copy = BackgroundFileWriter("the Pod's address", self.write_address)
         if not folder.is_dir():
             folder.mkdir(mode=0o700)
-            _fsync_folder(folder.parent)
+            fsync(folder.parent)
 
     def promise(self) -> int:
         """Return the highest epoch promised, or 0."""
@@ -267,18 +268,10 @@ class MemberFiles:
             file.flush()
             os.fsync(file.fileno())
         temporary.replace(self.folder / name)
-        _fsync_folder(self.folder)
+        fsync(self.folder)
 
     def _corrupt(self, name: str, reason: str) -> Corrupt:
         return Corrupt(
             f"{self.folder / name} cannot be read ({reason}), and this instance cannot run safely without its "
             "recorded state: delete its Pod and PersistentVolumeClaim to re-clone it."
         )
-
-
-def _fsync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

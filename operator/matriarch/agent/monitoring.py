@@ -13,11 +13,12 @@ import sys
 import time
 from pathlib import Path
 
+import msgspec
+
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres import files
 from matriarch.agent.postgres.monitor_roles import create_monitor_roles, grant_monitor_privileges
 from matriarch.agent.ticks import sleep_aligned
-from matriarch.common.documents import to_document
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.monitoring import CONFIG_FILE, MonitorConfig
 
@@ -61,7 +62,7 @@ class MonitorProcess:
             self._kill()
             return
         if config != self._written:
-            files.write_durably(Path(CONFIG_FILE), json.dumps(to_document(config)), flush=False)
+            files.write_durably(Path(CONFIG_FILE), json.dumps(msgspec.to_builtins(config)), flush=False)
             self._written = config
         if self._process is None or self._process.returncode is not None:
             if self._process is not None:

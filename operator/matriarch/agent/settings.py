@@ -15,6 +15,7 @@ from matriarch.decide.ha.logical_slots import synchronized_voters
 from matriarch.postgres.config.preload import (
     GATE_LIBRARY,
     JSON_LOG,
+    PAUSE_JOBS,
     SPACE_GUARD,
     SYNC_WAIT,
     GateMode,
@@ -42,8 +43,10 @@ def server_settings(instance: Instance, names: str, *, gate: GateMode) -> Server
     if missing:
         instance.report.warnings["libraries"] = _missing_libraries_warning(missing)
     voters = synchronized_voters(instance.lease) if instance.lease else ()
+    # The gate does not stop background workers. What they wrote after a Restore's safety backup would be lost.
+    paused_jobs = PAUSE_JOBS if config.closed_by else {}
     return ServerSettings(
-        parameters=config.parameters,
+        parameters={**config.parameters, **paused_jobs},
         standby_names=names,
         preload=preload,
         memory=_memory_limit(),

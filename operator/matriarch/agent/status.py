@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
+from matriarch import __version__
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import ServerStatus, WalSender
@@ -76,6 +77,7 @@ def _identity_fields(instance: Instance) -> dict[str, Any]:
         "pod_uid": instance.env.pod_uid,
         "claim_uid": instance.env.claim_uid,
         "node": instance.env.node,
+        "release": __version__,
         "architecture": node_architecture(),
         "system_identifier": instance.postgres.system_identifier,
     }

@@ -179,12 +179,16 @@ class DatabaseStatus(Status):
     """The name in PostgreSQL."""
     owner: str | None = None
     """The role that owns the database."""
+    marked: bool | None = None
+    """Whether the server has recorded that the database existed, so that it is never replaced by an empty one."""
     extensions: Annotated[dict[str, str], Field(max_length=500)] | None = None
     """The installed version of each extension."""
     applied_generation: Int64 | None = None
     """The generation that was last compared with the database."""
     pending: Subjects | None = None
     """The objects of that generation that are not in place yet."""
+    waiting_for_restart: Subjects | None = None
+    """The extensions that will be installed once the cluster has restarted with their libraries."""
     drift: DriftRecord | None = None
 
 

@@ -136,7 +136,9 @@ class MigrationSpec(Model):
     database_schema: Annotated[str, Field(min_length=1, max_length=63)] | None = None
     """The PostgreSQL schema, like Prisma's `?schema=`. Defaults to `public`."""
     rehearse: bool | None = None
-    """Runs the pending migrations first on a copy restored from the backup. Defaults to false."""
+    """Whether to run the pending migrations first on a copy restored from a backup. By default they are rehearsed
+    unless they only add to the schema, the database is empty, or the cluster is multi-primary or sharded.
+    """
     rehearsal: RehearsalSettings | None = None
     allow_destructive: Annotated[list[MigrationName], Field(max_length=200, json_schema_extra=LIST_ATOMIC)] | None = (
         None
@@ -226,6 +228,8 @@ class MigrationHistory(Model):
     pending: Strings | None = None
     failed: Strings | None = None
     """Migrations that started and did not finish. They block every deploy until they are resolved."""
+    rolled_back: Strings | None = None
+    """Those of `failed` that left nothing behind. Correcting or removing such a file resolves it."""
     changed: Strings | None = None
     """Applied migrations whose file has been edited since."""
     missing: Strings | None = None
@@ -280,12 +284,14 @@ class MigrationRun(Model):
     """The step's Job or Restore has been seen."""
     check_only: bool | None = None
     """The run follows a Restore, and deploys nothing."""
+    harmless: bool | None = None
+    """The check found that the pending migrations cannot change an existing value or rule."""
     resolve: str | None = None
     """The value of the annotation `matriarch.dev/resolve` that this run carries out."""
     selector: Annotated[dict[str, str], Field(max_length=16)] | None = None
     """The labels of the application that this run stops."""
     early_backups: int | None = None
-    """The number of physical backups that the run has begun before it stops the application."""
+    """The number of backups that the run has begun before it stops the application."""
     may_restore: bool | None = None
     """A failed deploy is followed by a Restore. Cleared if the application is started early."""
     restored: bool | None = None

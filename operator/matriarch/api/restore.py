@@ -217,7 +217,9 @@ class RestoreTarget(Model):
     overrides: Overrides | None = None
     """For a new cluster only."""
     hold_scheduled_jobs: bool | None = None
-    """Keeps pg_cron, pg_partman and TimescaleDB from running jobs in a new cluster, by adding to its `parameters`."""
+    """Keeps pg_cron, pg_partman and TimescaleDB from running jobs in a new cluster, by adding to its `parameters`.
+    Defaults to true, unless the source cluster is lost and its latest data is restored.
+    """
     postgres_tables_into: Annotated[str, Field(min_length=1, max_length=63)] | None = None
     """The database that receives the tables that a logical backup has from the database `postgres`. Defaults to
     `postgres_restored`.

@@ -1,4 +1,4 @@
-"""Entry point of backup, restore, verification and retention Jobs. Controllers write this module's name into Pods."""
+"""Entry point of every kind of Job. Controllers write this module's name into Pods."""
 
 from matriarch.jobs.main import main
 

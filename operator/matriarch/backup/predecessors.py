@@ -11,12 +11,14 @@ import json
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from typing import get_args
+
+import msgspec
 
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
 from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, read_listing
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of, read_archive
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, CoveringPosition, Route, route
 from matriarch.decide.restore.predecessor import Candidate, Folder, Position, SearchResult, Succession, find_candidates
@@ -24,6 +26,7 @@ from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job, reason_of
+from matriarch.jobs.shipping_spec import ShippingMethod
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.emptied import require_not_emptied
@@ -71,7 +74,7 @@ def run(job: Job, task: PredecessorTask) -> Result:
 def _record_succession(job: Job, task: PredecessorTask, folders: list[Folder]) -> Result:
     uid = job.spec.cluster.uid
     positions = {folder.name: folder.position for folder in folders}
-    record = encode(Succession(cluster_uid=uid, requested=task.requested, folders=positions))
+    record = msgspec.to_builtins(Succession(cluster_uid=uid, requested=task.requested, folders=positions))
     with contextlib.suppress(ObjectExists):  # written by an earlier attempt
         job.store.put(f"{_records_folder(job)}/{uid}.json", json.dumps(record).encode(), if_absent=True)
     message = "The succession is recorded."
@@ -80,7 +83,8 @@ def _record_succession(job: Job, task: PredecessorTask, folders: list[Folder]) -
 
 def _search(job: Job, task: PredecessorTask, folders: list[Folder], contents: dict[str, _Contents]) -> Result:
     lineage = find_candidates(folders, list(_read_records(job)), task.requested)
-    shown = sorted(lineage.candidates, key=lambda folder: not folder.has_backup)[:_MAX_CANDIDATES]
+    best_first = sorted(lineage.candidates, key=lambda folder: (folder.has_backup, folder.last_write), reverse=True)
+    shown = best_first[:_MAX_CANDIDATES]
     search_result = SearchResult(
         candidates=tuple(
             replace(_describe(job, task, contents[folder.name]), replaced=any(f.replaces(folder) for f in folders))
@@ -101,7 +105,7 @@ def _records_folder(job: Job) -> str:
 def _read_records(job: Job) -> Iterator[Succession]:
     for entry in job.store.list(_records_folder(job)):
         try:
-            yield decode(Succession, json.loads(job.store.get(entry.key) or b""))
+            yield msgspec.json.decode(job.store.get(entry.key) or b"", type=Succession)
         except (ValueError, RecursionError):
             log.warning("ignoring the damaged succession record %s", entry.key)
 
@@ -170,7 +174,8 @@ def _newest_backups(contents: _Contents) -> Iterator[StoredBackup]:
 
 
 def _describe(job: Job, task: PredecessorTask, contents: _Contents) -> Candidate:
-    candidate = Candidate(folder=contents.folder.name, until=timestamp(contents.folder.last_write))
+    shipped = tuple(method for method in get_args(ShippingMethod) if any(contents.store.list(method)))
+    candidate = Candidate(folder=contents.folder.name, until=timestamp(contents.folder.last_write), shipped=shipped)
     backups = list(_newest_backups(contents))
     bad = [backup.manifest for backup in backups if not backup.is_good]
     good = [backup.manifest for backup in backups if backup.is_good]

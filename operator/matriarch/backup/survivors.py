@@ -18,10 +18,10 @@ from matriarch.backup.sqlite.scratch import scratch_database
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.progress import ProgressTracker
-from matriarch.repository import catalog, expire, manifest_reader
+from matriarch.repository import manifest_reader
 from matriarch.repository.catalog import BackupFilter, every_backup
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import read_inventory
+from matriarch.repository.inventory import Inventory, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
@@ -40,16 +40,18 @@ class _Survivors:
 
 def checked_retention(
     store: Store,
+    inventory: Inventory,
     rules: Retention,
+    expired: Collection[str],
     keys: tuple[Kek, ...],
     tracker: ProgressTracker,
     stop: StopFlag,
     among: BackupFilter = every_backup,
 ) -> Retention:
-    """Return the rules, with the damaged backups among those that they would keep."""
-    expired = expire.plan(store, catalog.read_catalog(store), keys, rules, store.now(), among=among).delete
-    survivors = _read_survivors(store, expired, keys, tracker, stop, among) if expired else _Survivors()
-    return replace(rules, unrestorable=survivors.unreadable, pinned=(*rules.pinned, *survivors.last_consistent))
+    """Return the rules, with the damaged backups among those that remain when `expired` are deleted."""
+    survivors = _read_survivors(store, inventory, expired, keys, tracker, stop, among)
+    unrestorable = (*rules.unrestorable, *survivors.unreadable)
+    return replace(rules, unrestorable=unrestorable, pinned=(*rules.pinned, *survivors.last_consistent))
 
 
 def find_damaged_survivors(
@@ -61,12 +63,13 @@ def find_damaged_survivors(
     among: BackupFilter = every_backup,
 ) -> tuple[str, ...]:
     """Return the IDs of the remaining backups that are no substitute for the deleted ones."""
-    survivors = _read_survivors(store, to_delete, keys, tracker, stop, among)
+    survivors = _read_survivors(store, read_inventory(store, keys), to_delete, keys, tracker, stop, among)
     return survivors.unreadable + (survivors.inconsistent if survivors.last_consistent else ())
 
 
 def _read_survivors(
     store: Store,
+    inventory: Inventory,
     to_delete: Collection[str],
     keys: tuple[Kek, ...],
     tracker: ProgressTracker,
@@ -74,7 +77,6 @@ def _read_survivors(
     among: BackupFilter = every_backup,
 ) -> _Survivors:
     """Read full backups until one is intact: first those that remain, and those of an empty database last."""
-    inventory = read_inventory(store, keys)
     store_catalog = inventory.catalog
     survivors = _Survivors()
     good = [backup.manifest for backup in inventory.backups if backup.is_good and among(store, backup.manifest)]

@@ -80,16 +80,13 @@ class RestoreOptions(StoreOptions):
             help="Name of a DatabaseCluster. Requires --backup.", show_default=False, autocompletion=complete_cluster
         ),
     ] = None
-    source: Annotated[str | None, typer.Option("--from", hidden=True)] = None  # the older spelling of --backup
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would be restored, and where.")] = False
     in_place: Annotated[bool, typer.Option("--in-place", help="Replace the existing data.")] = False
     new: Annotated[str | None, typer.Option("--as", help="Name of the new cluster.")] = None
     backup_id: BackupId = "latest"
     to: Annotated[
         str | None,
-        typer.Option(
-            "--to", "--url", help="The target: a postgresql:// URL of a superuser or an owner, or file:./dev.db."
-        ),
+        typer.Option("--to", help="The target: a postgresql:// URL of a superuser or an owner, or file:./dev.db."),
     ] = None
     database: Databases = None
     table: Annotated[
@@ -100,7 +97,7 @@ class RestoreOptions(StoreOptions):
     ] = None
     folder: Annotated[
         Path | None,
-        typer.Option("--scratch", "--folder", help="Directory with space for the whole backup, for --table or PITR."),
+        typer.Option("--scratch", help="Directory with space for the whole backup, for --table or PITR."),
     ] = None
     skip_safety_backup: Annotated[
         bool,
@@ -207,9 +204,7 @@ class DrillOptions(StoreOptions):
     wal_archive: Annotated[
         bool, typer.Option("--wal-archive", help="Replay all archived WAL after a physical backup.")
     ] = False
-    folder: Annotated[
-        Path | None, typer.Option("--scratch", "--folder", help="Directory with space for the restored data.")
-    ] = None
+    folder: Annotated[Path | None, typer.Option("--scratch", help="Directory with space for the restored data.")] = None
     query: Annotated[
         list[str] | None,
         typer.Option("--query", help="SQL that must succeed, and be true if boolean. Can be repeated."),
@@ -227,9 +222,9 @@ class VerifyOptions(CatalogOptions):
     backup_id: Annotated[
         str | None, typer.Option("--backup", help="Verify only this backup: name, ID, backup-DATE-IDPREFIX, or latest.")
     ] = None
-    against: Annotated[
-        str | None, typer.Option("--url", "--against", help="Compare the backup with the database at this URL.")
-    ] = None
+    against: Annotated[str | None, typer.Option("--url", help="Compare the backup with the database at this URL.")] = (
+        None
+    )
     recovery: Annotated[
         bool, typer.Option("--recovery", help="Show the recovery window without reading any backup.")
     ] = False
@@ -245,7 +240,12 @@ class VerifyOptions(CatalogOptions):
 class ExpireOptions(CatalogOptions):
     window_days: Annotated[
         int | None,
-        typer.Option("--window-days", min=0, max=36500, help="Also keep the WAL of this many recent days."),
+        typer.Option(
+            "--window-days",
+            min=0,
+            max=36500,
+            help="Keep every time of this many days restorable. Default: the days of the backups.",
+        ),
     ] = None
     keep_days: Annotated[
         int | None, typer.Option("--keep-days", min=1, max=36500, help="Keep the backups of this many days.")

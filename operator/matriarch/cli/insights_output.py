@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, TypeVar
 
+import msgspec
+
 from matriarch.cli.doctor.check import Diagnosis
 from matriarch.cli.prisma_indexes import PrismaModel, schema_change
 from matriarch.cli.terminal import Exit, note, printable, run, show, table
@@ -42,7 +44,8 @@ def read(work: Awaitable[T], doing: str) -> T:
 def show_report(document: Any, text: str, notes: Sequence[str] = (), *, ok: bool, as_json: bool) -> None:
     """Print the document, or the text and then the notes on standard error. Exit with 1 unless it is `ok`."""
     if as_json:
-        show(json.dumps(document, indent=2))  # ASCII, so that Unicode's control characters are escaped too
+        # ASCII, so that Unicode's control characters are escaped too
+        show(json.dumps(document, indent=2, default=msgspec.to_builtins))
     else:
         show(text)
         sys.stdout.flush()

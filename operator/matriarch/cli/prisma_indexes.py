@@ -1,6 +1,6 @@
 """Translate index advice into changes to a Prisma schema, since Prisma drops an index that its schema lacks.
 
-The translation starts from a finding's SQL, so it works for both engines and for the monitors of earlier releases.
+The translation starts from a finding's SQL, so it works for both engines.
 """
 
 from __future__ import annotations

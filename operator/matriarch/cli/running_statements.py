@@ -12,7 +12,6 @@ from matriarch.cli.dashboard.backend import ProxiedMonitors
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.standalone.insights import open_source
-from matriarch.common.documents import to_document
 from matriarch.common.progress import duration
 from matriarch.insights.shorten import shorten_all
 from matriarch.kube.client import Object
@@ -65,7 +64,7 @@ def show(target: AtUrl | InCluster, *, as_json: bool) -> None:
     empty = "No statement is running" + (" in the sessions that could be read." if activity.skipped else ".")
     notes = [gap.note for gap in activity.skipped] + ([] if activity.has_query_text else [_NO_TEXT])
     text = _table(activity.statements) if activity.statements else empty
-    out.show_report(to_document(activity), text, notes, ok=True, as_json=as_json)
+    out.show_report(activity, text, notes, ok=True, as_json=as_json)
 
 
 def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: bool) -> None:
@@ -79,7 +78,7 @@ def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: 
     terminal.note(_table([statement]))
     terminal.confirm("Cancel this statement? Its client gets an error, and its transaction fails.", yes=yes)
     result = target.cancel(statement_id)
-    out.show_report(to_document(result), terminal.printable(result.message), ok=result.ended, as_json=as_json)
+    out.show_report(result, terminal.printable(result.message), ok=result.ended, as_json=as_json)
 
 
 def _table(statements: Sequence[RunningStatement]) -> str:

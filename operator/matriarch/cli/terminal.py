@@ -18,6 +18,7 @@ from datetime import UTC, datetime
 from enum import IntEnum
 from typing import Any, NoReturn, TypeVar
 
+import msgspec
 import typer
 
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
@@ -104,7 +105,8 @@ def show(text: str) -> None:
 
 
 def show_json(value: Any) -> None:
-    show(json.dumps(value, indent=2, ensure_ascii=(sys.stdout.encoding or "").lower() != "utf-8"))
+    is_utf8 = (sys.stdout.encoding or "").lower() == "utf-8"
+    show(json.dumps(value, indent=2, ensure_ascii=not is_utf8, default=msgspec.to_builtins))
 
 
 def show_result(document: Any, text: str, *, as_json: bool) -> None:

@@ -1,11 +1,7 @@
-"""The classes of the command tree, which give all commands the same help layout and the same Kubernetes options.
-
-An option's first long name is its spelling. Further long names are aliases, which work but are not in the help.
-"""
+"""The classes of the command tree, which give all commands the same help layout and the same Kubernetes options."""
 
 from __future__ import annotations
 
-import copy
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
@@ -14,10 +10,9 @@ from itertools import takewhile
 from typing import Annotated, Any, TypeVar, get_type_hints
 
 import typer
-from typer.core import TyperCommand, TyperGroup, TyperOption
+from typer.core import TyperCommand, TyperGroup
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
-from matriarch.cli.startup import skip_needless_validation
 from matriarch.cli.store_syntax import BUCKET_SCHEMES, clean_endpoint, refuse_keys
 from matriarch.cli.terminal import fail, usage
 from matriarch.common.errors import MatriarchError
@@ -106,7 +101,6 @@ class _Group(TyperGroup):
         """Read `help COMMAND…` as `COMMAND… --help`. Options are dropped, since one could take --help as its value."""
         if args[:1] == ["help"]:
             args = [*takewhile(lambda word: not word.startswith("-"), args[1:]), "--help"]
-        skip_needless_validation(self.get_params(ctx))
         return super().parse_args(ctx, args)
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
@@ -136,12 +130,8 @@ class _Command(TyperCommand):
         self.sections = _OPTION_SECTIONS.get(getattr(self.callback, "function", None), {})
         if self.sections:
             self.params.sort(key=self._position_in_sections)
-        for parameter in self.params:
-            if isinstance(parameter, TyperOption):
-                parameter.__class__ = _Option  # Typer has no setting for the class of an option.
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        skip_needless_validation(self.get_params(ctx))
         try:
             for argument in args:  # A URL in the wrong place would be quoted as an invalid argument.
                 if argument.lower().startswith(BUCKET_SCHEMES) and "://" in argument:
@@ -179,8 +169,6 @@ class _Command(TyperCommand):
     def invoke(self, ctx: Any) -> Any:
         file = ctx.params.pop("kubeconfig", None)
         context = ctx.params.pop("kube_context", None)
-        if context == "" and ctx.find_root().invoked_subcommand in ("recover", "site"):
-            context = None  # 0.3.0 had the option only on these commands, and read it as kubectl does.
         if "" in (file, context):  # as in --context=$UNSET, which must not select the current context
             usage("--context or --kubeconfig is empty. Check for an unset shell variable.")
         try:
@@ -203,14 +191,6 @@ def _position(parameter: Any) -> int:
     if flag in order:
         return order.index(flag)
     return -1 if parameter.required else order.index("own")
-
-
-class _Option(TyperOption):
-    def get_help_record(self, ctx: Any) -> tuple[str, str] | None:
-        shown = copy.copy(self)
-        aliases = [flag for flag in self.opts if flag.startswith("--")][1:]
-        shown.opts = [flag for flag in self.opts if flag not in aliases]
-        return TyperOption.get_help_record(shown, ctx)
 
 
 @functools.cache

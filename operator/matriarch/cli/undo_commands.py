@@ -30,7 +30,7 @@ def restore_command(entry: ListedTransaction, options: UndoOptions) -> str:
     if tables := _table_arguments(entry):
         arguments = _join(_target_arguments(options, "--to"), tables, f"--into-schema before_{entry.id}")
     elif options.name:
-        arguments = f"{_target_arguments(options, None)} --from latest --as {options.name}-restored"
+        arguments = f"{_target_arguments(options, None)} --backup latest --as {options.name}-restored"
     else:
         arguments = _join(_target_arguments(options, None), f"--to-directory before_{entry.id}")
     return f"matriarch restore {arguments} --target-lsn {entry.lsn}"

@@ -44,8 +44,8 @@ class UndoOptions(StoreOptions):
     ] = None
     limit: Annotated[int, typer.Option(min=1, max=10_000, help="Most transactions, rows or conflicts to show.")] = 20
     url: Annotated[str | None, typer.Option(help="A superuser's URL of the primary, without Kubernetes.")] = None
-    folder: Annotated[
-        Path | None, typer.Option("--scratch", "--folder", help="Directory with space for a copy of the data.")
-    ] = None
+    folder: Annotated[Path | None, typer.Option("--scratch", help="Directory with space for a copy of the data.")] = (
+        None
+    )
     timeout: WorkTimeout = None
     namespace: Namespace = None

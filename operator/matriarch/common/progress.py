@@ -74,10 +74,20 @@ class ProgressTracker:
     note: str = ""
     reused: int = 0  # bytes reused from another directory instead of downloaded; not reset between steps
     warnings: list[str] = field(default_factory=list)  # non-fatal problems of a restore; also not reset
+    _warning_reasons: dict[str, str] = field(default_factory=dict)
     throttle: Throttle | None = None
     _begun: float = field(default_factory=time.monotonic)
     _samples: deque[tuple[float, int]] = field(default_factory=deque)
     _lock: threading.Lock = field(default_factory=threading.Lock)
+
+    def warn(self, warning: str, reason: str) -> None:
+        """Add a warning once, so that `warnings_of` finds it."""
+        if warning not in self.warnings:
+            self.warnings.append(warning)
+        self._warning_reasons[warning] = reason
+
+    def warnings_of(self, *reasons: str) -> list[str]:
+        return [warning for warning in self.warnings if self._warning_reasons.get(warning) in reasons]
 
     def count(self, size: int) -> None:
         with self._lock:

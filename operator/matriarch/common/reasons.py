@@ -22,6 +22,7 @@ class Reason(enum.StrEnum):
     # Refused requests: exit code 20. These need manual intervention.
     BAD_SPEC = "BadSpec"
     KEY_MISSING = "KeyMissing"
+    KEY_NOT_SAVED = "KeyNotSaved"  # only this machine has the generated key of a bucket
     BAD_KEY = "BadKey"  # the key file exists but does not contain 32 bytes
     WRONG_KEY = "WrongKey"
     UNENCRYPTED = "Unencrypted"  # a key was given but the backup is unencrypted, so it may have been replaced

@@ -9,12 +9,12 @@ These classes are part of a Job's payload (`jobs/spec.py`), so their field names
 from __future__ import annotations
 
 import re
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any, ClassVar, Literal, Self
 
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 
 STORE_FOLDER = "/etc/matriarch/store"
 
@@ -27,8 +27,7 @@ def without_userinfo(endpoint: str) -> str:
 LOCAL_PATH = "/var/lib/matriarch-backups"  # where a Pod mounts the volume of a `local` store
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Bucket(ABC):
+class Bucket(Record, kw_only=True):
     """The settings that all object stores share."""
 
     kind: ClassVar[str]
@@ -63,8 +62,7 @@ class Bucket(ABC):
         """Reverse `to_document`. Raises KeyError, TypeError or ValueError."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ObjectLock:
+class ObjectLock(Record, kw_only=True):
     """S3 Object Lock: for `days` days, not even the writer can delete or replace an object."""
 
     mode: Literal["GOVERNANCE", "COMPLIANCE"]
@@ -75,16 +73,14 @@ class ObjectLock:
         return cls(mode="GOVERNANCE" if mode.upper() == "GOVERNANCE" else "COMPLIANCE", days=days)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServerSideEncryption:
+class ServerSideEncryption(Record, kw_only=True):
     """The encryption that S3 is asked to apply to each new object, in addition to Matriarch's own."""
 
     algorithm: Literal["aws:kms", "AES256"]
     kms_key_id: str | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class S3Store(Bucket):
+class S3Store(Bucket, kw_only=True):
     """An S3-compatible bucket. Its secrets are the files access-key, secret-key and session-token."""
 
     kind = "s3"
@@ -95,7 +91,7 @@ class S3Store(Bucket):
     path_style: bool | None = None  # None: path-style if an endpoint is set
     lock: ObjectLock | None = None  # a bucket without Object Lock is rejected
     as_of: str | None = None  # RFC 3339: read a versioned bucket as of this time, read-only
-    encryption: ServerSideEncryption | None = field(default=None, metadata=LEFT_OUT)
+    encryption: ServerSideEncryption | None = None
 
     @property
     def name(self) -> str:
@@ -125,8 +121,7 @@ class S3Store(Bucket):
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GcsStore(Bucket):
+class GcsStore(Bucket, kw_only=True):
     """A bucket of Google Cloud Storage. Its secret is the file key.json, which is used only over TLS."""
 
     kind = "gcs"
@@ -152,8 +147,7 @@ class GcsStore(Bucket):
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class AzureStore(Bucket):
+class AzureStore(Bucket, kw_only=True):
     """A container of Azure Blob Storage. Its secret is the file azure-credential."""
 
     kind = "azure"
@@ -176,8 +170,7 @@ class AzureStore(Bucket):
         )
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocalStore:
+class LocalStore(Record, kw_only=True):
     kind: ClassVar[str] = "local"
 
     path: str
@@ -188,14 +181,13 @@ BUCKET_KINDS: dict[str, type[Bucket]] = {S3Store.kind: S3Store, GcsStore.kind: G
 STORE_KINDS = (*BUCKET_KINDS, LocalStore.kind)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoreSpec:
+class StoreSpec(Record, kw_only=True):
     """Exactly one member is set."""
 
     s3: S3Store | None = None
     local: LocalStore | None = None
-    gcs: GcsStore | None = field(default=None, metadata=LEFT_OUT)
-    azure: AzureStore | None = field(default=None, metadata=LEFT_OUT)
+    gcs: GcsStore | None = None
+    azure: AzureStore | None = None
 
     def __post_init__(self) -> None:
         if sum(getattr(self, kind) is not None for kind in STORE_KINDS) != 1:

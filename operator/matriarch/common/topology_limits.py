@@ -12,7 +12,6 @@ UNSUPPORTED = {
     "replication.priorities": _PER_MEMBER,
     "replication.delayed": _PER_MEMBER,
     "replication.cascading": _PER_MEMBER,
-    "bootstrap.fromStore": "its members are restored together, by a Restore",
     "replica": "a replica cluster follows a single primary",
     "pooler": "a pooler follows a single primary",
     "tls": "members verify each other by the cluster's own CA",

@@ -16,6 +16,7 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.settings import MANAGER
 from matriarch.controller.writes import report_part
 from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import condition_of, status_of
 from matriarch.kube.client import Object
@@ -25,7 +26,7 @@ from matriarch.resources.blueprint import Blueprint
 
 KIND = "Cache"
 STATUS_MANAGER = "matriarch-cache"
-CONDITION = "CacheAvailable"
+CONDITION = ConditionType.CACHE_AVAILABLE
 INTERVAL = 30.0  # seconds
 STARTING_POLL = 2.0
 RENEW_AFTER = timedelta(days=540)  # of the certificate's two years; a renewal restarts the cache

@@ -8,8 +8,8 @@ from __future__ import annotations
 from functools import partial
 
 import asyncpg
+import msgspec
 
-from matriarch.common.documents import to_document
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller import sql
@@ -50,7 +50,7 @@ async def _answer(cluster: Object, request: Object, env: Env) -> Object:
     except (Refused, Unavailable) as error:
         return {"refused": isinstance(error, Refused), "reason": error.reason, "message": str(error)}
     await env.recorder.record(cluster, "StatementCancelled", result.message, kind="Normal")
-    return dict(to_document(result))
+    return dict(msgspec.to_builtins(result))
 
 
 async def _cancel(cluster: Object, instance: str, statement_id: str, env: Env) -> Cancellation:

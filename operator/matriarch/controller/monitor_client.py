@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from typing import TypeVar
 
 import aiohttp
+import msgspec
 
 from matriarch.common.connection_errors import connection_error_text
-from matriarch.common.documents import from_document
 from matriarch.common.errors import Unavailable
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.controller.agent_client import read_body
@@ -30,7 +29,7 @@ class Monitor:
 
     async def read(self, kind: type[T], path: str, seconds: float = TIMEOUT) -> T:
         try:
-            return from_document(kind, json.loads(await self.get(path, seconds)))
+            return msgspec.json.decode(await self.get(path, seconds), type=kind)
         except ValueError as error:
             raise Unavailable(f"The monitor of {self.pod} sent an invalid response.") from error
 

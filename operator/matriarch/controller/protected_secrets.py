@@ -10,8 +10,9 @@ from collections.abc import Collection, Iterable, Iterator
 
 from matriarch.common import pki
 from matriarch.common.errors import Refused
-from matriarch.controller.backup.encryption_key import KEY_ID, generated_secret_name
+from matriarch.controller.backup.encryption_key import KEY_ID
 from matriarch.controller.backup.store import read_key
+from matriarch.decide.backup.encryption import default_secret_name
 from matriarch.kube.client import Kube, Object
 from matriarch.resources import names
 from matriarch.resources.online_import import IMPORT_OF
@@ -62,7 +63,7 @@ def protected_content(
         contents = {
             **dict.fromkeys(names.both_names(names.superuser_secret(cluster)), _SUPERUSER),
             names.authority(cluster): "the CA's private key",
-            generated_secret_name(cluster): _BACKUP_KEY,
+            default_secret_name(cluster): _BACKUP_KEY,
         }
         if name in contents:
             return f"{contents[name]} of cluster {cluster}"

@@ -14,6 +14,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from matriarch.common.text_limits import MAX_CONDITION_MESSAGE
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.objects import Manifest, rfc3339, status_of
 from matriarch.decide.verdict import Readiness, Verdict
 
@@ -22,7 +23,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 class Condition:
     """A condition to set, without its generation and timestamp."""
 
-    type: str
+    type: ConditionType
     status: Literal["True", "False", "Unknown"]
     reason: str
     message: str = ""
@@ -31,14 +32,19 @@ class Condition:
 def readiness_conditions(verdict: Verdict) -> list[Condition]:
     """Return the Ready, Reconciling, Stalled and Waiting conditions for a verdict."""
     conditions = [
-        Condition("Ready", "True" if verdict.readiness is Readiness.READY else "False", verdict.reason, verdict.message)
+        Condition(
+            ConditionType.READY,
+            "True" if verdict.readiness is Readiness.READY else "False",
+            verdict.reason,
+            verdict.message,
+        )
     ]
     if verdict.readiness is Readiness.WORKING:
-        conditions.append(Condition("Reconciling", "True", verdict.reason, verdict.message))
+        conditions.append(Condition(ConditionType.RECONCILING, "True", verdict.reason, verdict.message))
     elif verdict.readiness is Readiness.STALLED:
-        conditions.append(Condition("Stalled", "True", verdict.reason, verdict.message))
+        conditions.append(Condition(ConditionType.STALLED, "True", verdict.reason, verdict.message))
     if verdict.queued:
-        conditions.append(Condition("Waiting", "True", "OperationInProgress", verdict.message))
+        conditions.append(Condition(ConditionType.WAITING, "True", "OperationInProgress", verdict.message))
     return conditions
 
 
@@ -48,8 +54,8 @@ def hibernation_conditions(verdict: Verdict, *, stopped: bool) -> list[Condition
     message = "No instance runs, and the data is kept." if stopped else "The instances are being stopped."
     return [
         *readiness_conditions(verdict),
-        Condition("Available", "False", reason, message),
-        Condition("Hibernated", "True" if stopped else "False", reason, message),
+        Condition(ConditionType.AVAILABLE, "False", reason, message),
+        Condition(ConditionType.HIBERNATED, "True" if stopped else "False", reason, message),
     ]
 
 
@@ -67,7 +73,7 @@ def conditions(
         since = old["lastTransitionTime"] if old is not None and old.get("status") == condition.status else now
         stored.append(
             {
-                "type": condition.type,
+                "type": str(condition.type),
                 "status": condition.status,
                 "observedGeneration": generation,
                 "lastTransitionTime": since,

@@ -182,10 +182,7 @@ def time_without_pod(job: JobFacts, active_at: datetime | None, now: datetime) -
     return job.pending if job.podless is None else now - max(job.podless, active_at or job.podless)
 
 
-CONNECTION_ADVICE = (
-    "A backup through a connection needs no mount: remove spec.backup.readFrom, and run an image of 0.7 or later on "
-    "all instances and on a replica cluster's source."
-)
+CONNECTION_ADVICE = "A backup through a connection needs no mount: remove spec.backup.readFrom."
 
 
 def start_limit(job: JobFacts, *, reads_volume: bool) -> timedelta:

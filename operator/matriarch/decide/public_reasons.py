@@ -24,7 +24,7 @@ _CLUSTER = """
     HibernationPending Hibernating Hibernated Waking Adopting Erasing PlacementBlocked StorageClassUnavailable
     VolumeFull VolumeHasRoom VolumeGrowing VolumeNotGrown VolumeNotWritable VolumeDeleted VolumeBeingDeleted
     ReplacingVolumes VolumeReplacementBlocked PasswordMissing PasswordMade PasswordRestored PasswordRotated
-    CertificatesUnreadable AuthorityReplaced CollationChanged RebuildingIndexes
+    CertificatesUnreadable AuthorityReplaced CollationChanged RebuildingIndexes ImageTooOld
     MembersReady Updating MemberUnreachable ShardUnavailable WriterUnavailable WriterStale ClockSkew
 """
 _BACKUPS = """
@@ -40,7 +40,8 @@ _BACKUPS = """
 """
 _RESTORES = """
     RestoreStarted RestoreComplete Restored SearchingStore FirstBackup NoPredecessor SeveralPredecessors
-    PredecessorNotFound StartingRestored RestoredDataMissing CreatingCluster WaitingForVolume WaitingForCluster
+    PredecessorFound PredecessorNotFound
+    StartingRestored RestoredDataMissing CreatingCluster WaitingForVolume WaitingForCluster
     WaitingForWal WaitingForShipping SafetyBackup SafetyBackupFailed StoppingApplication StartingApplication
     ClosingDoor OpeningDoor DoorDoesNotClose MissingApplication ApplicationDoesNotStop InstancesDoNotStop AgentsNotReady
     MissingBackup BackupNotComplete BackupNotFound BackupAmbiguous ArchiveElsewhere InvalidTarget NotConfirmed
@@ -48,7 +49,7 @@ _RESTORES = """
 """
 _WORK_ON_DATA = """
     UpToDate InvalidIndexes MigrationChanged MigrationMissing DatabaseRestored
-    WaitingForTables WaitingForPooler WaitingForRestart WaitingForExtensions MissingRole
+    WaitingForTables WaitingForRestart WaitingForExtensions MissingRole
     DamageFound WindowMissed TaskFailed TaskUnfinished InvalidWindow
     Streaming CatchingUp TableMissing ColumnMissing NoPrimaryKey RowsLeftOut WalCapExceeded SlotInvalidated
     Checking Checked Copying Copied Following Verifying CuttingOver CutOver RollingBack RolledBack CleaningUp

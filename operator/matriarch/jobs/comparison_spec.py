@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Literal
 
+from matriarch.common.records import Record
 from matriarch.jobs.topology_spec import Topology
 
 MAX_FINDINGS = 10  # A result must fit in a termination message.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CompareTask:
+class CompareTask(Record, kw_only=True):
     topology: Topology
     repair_from: str | None = None  # first give all writers the rows of this one
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Finding:
+class Finding(Record, kw_only=True):
     """A count of rows. It has no keys or values, because those can be secrets."""
 
     table: str
@@ -27,8 +25,7 @@ class Finding:
     constraint: str | None = None  # the foreign key that the orphans violate
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Comparison:
+class Comparison(Record, kw_only=True):
     tables: int
     divergent_tables: int = 0
     divergent_rows: int = 0

@@ -1,22 +1,19 @@
 """The payload and result of a drill Job, which are parts of JobSpec (`spec.py`) and Result (`result.py`).
 
 Like a restore, the Job mounts the store and the key, both read-only. At `folder` it mounts a scratch volume that is
-deleted with the Pod. It gets no certificate and no ServiceAccount, so it cannot reach the cluster. This module uses
-only the standard library.
+deleted with the Pod. It gets no certificate and no ServiceAccount, so it cannot reach the cluster.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 
 Amcheck = Literal["heapallindexed", "structure"]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DrillQuery:
+class DrillQuery(Record, kw_only=True):
     """A user's query to run against the restored data.
 
     `expect` is the text of the single value that the query must return. If it is None, the query must succeed and any
@@ -30,8 +27,7 @@ class DrillQuery:
     timeout: float = 60.0  # seconds
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DrillTask:
+class DrillTask(Record, kw_only=True):
     backup: str  # the backup's full name; the caller chooses the backup
     method: Literal["logical", "physical"]
     folder: str  # the directory of the temporary server; whatever the drill creates in it is removed
@@ -45,8 +41,7 @@ class DrillTask:
     gap_patience: float = 60.0  # seconds to wait for a slow upload to fill a gap in the archive
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DrillResult:
+class DrillResult(Record, kw_only=True):
     """The measurements of a drill, with durations in seconds.
 
     A real restore would take `download` plus `replay`. `checks` is the additional time that the drill spent.
@@ -66,7 +61,7 @@ class DrillResult:
     age: float  # the age of that transaction when the drill began
     lsn: str | None = None  # physical only: where replay ended
     timeline: int | None = None
-    change_sets: int = field(default=0, metadata=LEFT_OUT)  # SQLite: those that were applied to the backup
+    change_sets: int = 0  # SQLite: those that were applied to the backup
 
     @property
     def recovery(self) -> float:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Any
 
+import msgspec
+
+from matriarch.common.records import Document, MutableDocument, SecretDocument
 from matriarch.decide.operations.states import OperationState
 
 CONFIG_KEY = "config.json"
@@ -13,18 +15,16 @@ REPORT_KEY = "report.json"
 REPORT_INTERVAL = 5.0  # seconds
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Endpoint:
-    url: str = field(repr=False)
+class Endpoint(SecretDocument, kw_only=True):
+    url: str
     ca: str = ""
-    certificate: str = field(default="", repr=False)
+    certificate: str = ""
     """The superuser's certificate and key. Only a cluster has this and the following fields."""
-    replication_password: str = field(default="", repr=False)
+    replication_password: str = ""
     pooler_name: str = ""  # in the poolers' certificate
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Config:
+class Config(SecretDocument, kw_only=True):
     source: Endpoint
     target: Endpoint
     owner: str  # of the application database; empty for a further database, which keeps its own
@@ -40,12 +40,11 @@ class Config:
     exclude_schemas: tuple[str, ...] = ()
     exclude_tables: tuple[str, ...] = ()
     exclude_extensions: tuple[str, ...] = ()
-    passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    passwords: dict[str, str] = msgspec.field(default_factory=dict)
     longest_drain: float = 3.0  # seconds for which poolers may wait for open transactions
 
 
-@dataclass(frozen=True, slots=True)
-class PoolerPod:
+class PoolerPod(Document):
     side: str
     name: str
     address: str
@@ -53,8 +52,7 @@ class PoolerPod:
     port: int = 7443
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Request:
+class Request(Document, kw_only=True):
     """The part of the task that can be written even when a cluster or the source's Secret no longer exists."""
 
     stage: str
@@ -69,8 +67,7 @@ class Request:
         return f"{self.generation}/{self.stage}/{self.retry}"
 
 
-@dataclass(frozen=True, slots=True)
-class Refusal:
+class Refusal(Document):
     """Why the request with this ID is not attempted again."""
 
     request: str
@@ -78,15 +75,14 @@ class Refusal:
     message: str
 
 
-@dataclass(slots=True, kw_only=True)
-class Report:
+class Report(MutableDocument, kw_only=True):
     """A restarted worker continues from its last report."""
 
     request: str = ""  # the ID of the request that the verdict refers to
     readiness: str = "Working"
     reason: str = OperationState.STARTING
     message: str = "The worker is starting."
-    status: dict[str, Any] = field(default_factory=dict)  # fields of the resource's status
+    status: dict[str, Any] = msgspec.field(default_factory=dict)  # fields of the resource's status
     needs_cleanup: bool = False  # stored before the first change to a server
     refusal: Refusal | None = None
     handled_retry: str = ""  # the last value of `retry` that can no longer cause a new copy

@@ -43,8 +43,6 @@ class JobKind:
     """Distinguishes two kinds that share a payload type. The first match in the table wins."""
     handler: str
     """`module:function`, called with the Job and the payload. Returns a Result. A plain function runs in a thread."""
-    entry_point: str
-    """The module for `python -m`. The image may be older than the operator, so a released name never changes."""
     label: str
     """The value of the label `matriarch.dev/job`."""
     store: Literal["write", "delete"] | None = "write"
@@ -65,10 +63,6 @@ class JobKind:
     litestream: bool = False
     """The Job runs Litestream."""
 
-    @property
-    def command(self) -> tuple[str, ...]:
-        return ("python", "-m", self.entry_point)
-
 
 def _reads_litestream(task: VerifyTask | RestoreTask | TablesTask) -> bool:
     return task.shipped is not None and task.shipped.method == "litestream"
@@ -80,7 +74,6 @@ KINDS = (
         payload=VerifyTask,
         matches=lambda task: task.shipped is not None and task.shipped.method == "pages",
         handler="matriarch.backup.sqlite.pages.jobs:verify",
-        entry_point="matriarch.backup.job",
         label="verify",
         reports_progress=True,
     ),
@@ -89,7 +82,6 @@ KINDS = (
         payload=VerifyTask,
         matches=_reads_litestream,
         handler="matriarch.backup.sqlite.litestream.jobs:verify",
-        entry_point="matriarch.backup.job",
         label="verify",
         memory="512Mi",  # Litestream keeps an index of all pages
         reports_progress=True,
@@ -100,7 +92,6 @@ KINDS = (
         payload=RestoreTask,
         matches=_reads_litestream,
         handler="matriarch.backup.sqlite.job_handlers:run_restore",
-        entry_point="matriarch.backup.job",
         label="restore",
         memory="512Mi",
         reports_progress=True,
@@ -113,7 +104,6 @@ KINDS = (
         task="backup",
         payload=BackupTask,
         handler="matriarch.backup.sqlite.job_handlers:run_backup",
-        entry_point="matriarch.backup.job",
         label="backup",
         reports_progress=True,
         sqlite=True,
@@ -123,7 +113,6 @@ KINDS = (
         task="restore",
         payload=RestoreTask,
         handler="matriarch.backup.sqlite.job_handlers:run_restore",
-        entry_point="matriarch.backup.job",
         label="restore",
         reports_progress=True,
         starts_suspended=True,
@@ -134,7 +123,6 @@ KINDS = (
         task="drill",
         payload=DrillTask,
         handler="matriarch.backup.sqlite.job_handlers:run_drill",
-        entry_point="matriarch.drill.job",
         label="drill",
         sqlite=True,
     ),
@@ -142,7 +130,6 @@ KINDS = (
         task="backup",
         payload=BackupTask,
         handler="matriarch.backup.postgresql.job_handlers:run_backup",
-        entry_point="matriarch.backup.job",
         label="backup",
         certificate="backup",
         reports_progress=True,
@@ -152,7 +139,6 @@ KINDS = (
         payload=VerifyTask,
         matches=lambda task: task.moment is not None,
         handler="matriarch.backup.postgresql.recovery.job_handlers:check_recovery",
-        entry_point="matriarch.recovery.job",
         label="verify",
         memory="1Gi",  # It makes the same plan as the recovery, with the file maps of the whole chain.
         reports_progress=True,
@@ -161,7 +147,6 @@ KINDS = (
         task="verify",
         payload=VerifyTask,
         handler="matriarch.backup.postgresql.job_handlers:verify_backup",
-        entry_point="matriarch.backup.job",
         label="verify",
         reports_progress=True,
     ),
@@ -169,7 +154,6 @@ KINDS = (
         task="restore",
         payload=RestoreTask,
         handler="matriarch.backup.postgresql.job_handlers:run_restore",
-        entry_point="matriarch.backup.job",
         label="restore",
         certificate="superuser",
         reports_progress=True,
@@ -179,7 +163,6 @@ KINDS = (
         task="recover",
         payload=RecoverTask,
         handler="matriarch.backup.postgresql.recovery.job_handlers:run_recovery",
-        entry_point="matriarch.recovery.job",
         label="restore",
         memory="1Gi",  # the engine's 256 MiB, four WAL segments in the archive reader, and PostgreSQL's replay
         reports_progress=True,
@@ -189,7 +172,6 @@ KINDS = (
         payload=TablesTask,
         matches=_reads_litestream,
         handler="matriarch.backup.sqlite.job_handlers:run_tables",
-        entry_point="matriarch.backup.job",
         label="tables",
         reports_progress=True,
         memory="512Mi",
@@ -201,7 +183,6 @@ KINDS = (
         task="tables",
         payload=TablesTask,
         handler="matriarch.backup.sqlite.job_handlers:run_tables",
-        entry_point="matriarch.backup.job",
         label="tables",
         reports_progress=True,
         sqlite=True,
@@ -211,7 +192,6 @@ KINDS = (
         task="tables",
         payload=TablesTask,
         handler="matriarch.backup.postgresql.tables.job_handlers:run_tables",
-        entry_point="matriarch.backup.job",
         label="tables",
         reports_progress=True,
         certificate="superuser",
@@ -220,7 +200,6 @@ KINDS = (
         task="undo",
         payload=UndoTask,
         handler="matriarch.undo.job_handlers:run_undo",
-        entry_point="matriarch.backup.job",
         label="undo",
         reports_progress=True,
         certificate="superuser",
@@ -230,21 +209,18 @@ KINDS = (
         task="predecessor",
         payload=PredecessorTask,
         handler="matriarch.backup.predecessors:run",
-        entry_point="matriarch.backup.job",
         label="predecessor",
     ),
     JobKind(
         task="probe",
         payload=ProbeTask,
         handler="matriarch.backup.store_probe:run",
-        entry_point="matriarch.backup.job",
         label="probe",
     ),
     JobKind(
         task="locate",
         payload=LocateTask,
         handler="matriarch.backup.postgresql.recovery.locate:run",
-        entry_point="matriarch.recovery.job",
         label="locate",
         memory="1Gi",  # the listings of all members' archives
     ),
@@ -252,7 +228,6 @@ KINDS = (
         task="retain",
         payload=Retention,
         handler="matriarch.backup.postgresql.job_handlers:apply_retention",
-        entry_point="matriarch.backup.job",
         label="retain",
         store="delete",
     ),
@@ -260,23 +235,20 @@ KINDS = (
         task="drill",
         payload=DrillTask,
         handler="matriarch.backup.postgresql.drill.job_handlers:run_drill",
-        entry_point="matriarch.drill.job",
         label="drill",
     ),
     JobKind(
         task="tend",
         payload=MaintenanceTask,
         handler="matriarch.backup.postgresql.wal_archive.maintenance:run_maintenance",
-        entry_point="matriarch.archive.tend",
         label="tend",
         store="delete",
-        memory="1Gi",  # all manifests; an image before 0.6 also needs about 1 KiB per archived file
+        memory="1Gi",  # all manifests
     ),
     JobKind(
         task="maintain",
         payload=MaintainTask,
         handler="matriarch.maintenance.job_handler:run_maintenance",
-        entry_point="matriarch.backup.job",
         label="maintain",
         store=None,
         sqlite=True,
@@ -286,7 +258,6 @@ KINDS = (
         task="maintain",
         payload=MaintainTask,
         handler="matriarch.maintenance.job_handler:run_maintenance",
-        entry_point="matriarch.backup.job",
         label="maintain",
         store=None,
         certificate="superuser",
@@ -295,7 +266,6 @@ KINDS = (
         task="convert",
         payload=ConvertTask,
         handler="matriarch.topology.conversion.job_handlers:run_conversion",
-        entry_point="matriarch.backup.job",
         label="convert",
         store=None,
     ),
@@ -303,7 +273,6 @@ KINDS = (
         task="compare",
         payload=CompareTask,
         handler="matriarch.topology.pglogical.compare.job_handlers:run_comparison",
-        entry_point="matriarch.backup.job",
         label="compare",
         store=None,
     ),
@@ -312,7 +281,6 @@ KINDS = (
         payload=MigrateTask,
         matches=lambda task: task.topology is not None,
         handler="matriarch.topology.job_handlers:run_migrate",
-        entry_point="matriarch.backup.job",
         label="migrate",
         store=None,
     ),
@@ -320,7 +288,6 @@ KINDS = (
         task="migrate",
         payload=MigrateTask,
         handler="matriarch.migrations.job_handlers:run_migrate",
-        entry_point="matriarch.backup.job",
         label="migrate",
         store=None,
     ),
@@ -328,7 +295,6 @@ KINDS = (
         task="rehearse",
         payload=RehearseTask,
         handler="matriarch.migrations.job_handlers:run_rehearsal",
-        entry_point="matriarch.backup.job",
         label="rehearse",
     ),
     JobKind(
@@ -336,7 +302,6 @@ KINDS = (
         payload=UpgradeTask,
         matches=lambda task: task.action == "check",
         handler="matriarch.major_upgrade.job_handlers:check",
-        entry_point="matriarch.recovery.job",
         label="upgrade",
         store=None,
         certificate="backup",
@@ -347,14 +312,12 @@ KINDS = (
         payload=UpgradeTask,
         matches=lambda task: task.action == "rehearse",
         handler="matriarch.major_upgrade.job_handlers:rehearse",
-        entry_point="matriarch.recovery.job",
         label="upgrade",
     ),
     JobKind(
         task="upgrade",
         payload=UpgradeTask,
         handler="matriarch.major_upgrade.job_handlers:upgrade",
-        entry_point="matriarch.recovery.job",
         label="upgrade",
         store=None,
         memory="1Gi",

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 from matriarch.reports.undo import RowSample, TransactionList, UndoResult
 
 REPORT_PORT = 7090
@@ -30,8 +30,7 @@ class TablesResult:
         return f"Restored {copies}{more} from {self.origin}. Row counts and checksums match."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UndoTask:
+class UndoTask(Record, kw_only=True):
     folder: str  # the directory for the temporary server
     since: str  # RFC 3339
     limit: int = 20  # transactions to list, or rows to show
@@ -41,16 +40,15 @@ class UndoTask:
     skip_tables: tuple[str, ...] = ()
     allow_unencrypted: bool = False
     report_token_sha256: str | None = None  # None: no command waits for the report
-    until: str | None = field(default=None, metadata=LEFT_OUT)
-    database: str | None = field(default=None, metadata=LEFT_OUT)
-    tables: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
-    whole_span: bool = field(default=False, metadata=LEFT_OUT)  # needs `until` and `tables`
-    columns: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
-    delete_inserted: bool = field(default=False, metadata=LEFT_OUT)
+    until: str | None = None
+    database: str | None = None
+    tables: tuple[str, ...] = ()
+    whole_span: bool = False  # needs `until` and `tables`
+    columns: tuple[str, ...] = ()
+    delete_inserted: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UndoReport:
+class UndoReport(Record, kw_only=True):
     """What the command shows. It has row values, so it leaves the Job only through REPORT_PORT."""
 
     listing: TransactionList | None = None

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import base64
 import zlib
-from dataclasses import dataclass
+
+from matriarch.common.records import Record
 
 PAGE = 1800
 """Characters of the packed spec in one result. A longer spec is fetched page by page.
@@ -16,8 +17,7 @@ A result is a termination message, which must also have space for the sources of
 """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MemberPosition:
+class MemberPosition(Record, kw_only=True):
     """A member's folder and, if it is sharded, the two LSNs between which its WAL has the restore point."""
 
     name: str
@@ -27,8 +27,7 @@ class MemberPosition:
     end: str = "0/0"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PointRecord:
+class PointRecord(Record, kw_only=True):
     """A restore point that all members have archived, or the active writers of a multi-primary cluster."""
 
     name: str
@@ -37,8 +36,7 @@ class PointRecord:
     spec: str  # the parent's, as JSON
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocateTask:
+class LocateTask(Record, kw_only=True):
     """What to search for. The Job's cluster is the parent, and its store is the root above the members' folders."""
 
     folder: str | None = None  # of the coordinator or a writer, if several clusters had this name
@@ -49,8 +47,7 @@ class LocateTask:
     page: int = 0  # above 0: return only this page of the spec in the record `name`
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Located:
+class Located(Record, kw_only=True):
     """The Job's result: the backup of each member, and the parent's spec."""
 
     folder: str = ""  # where the record is

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
+from matriarch.common.records import Record
 from matriarch.decide.maintenance.cleanup import Cleanup
 
 RESULTS_KEY = "job.json"
@@ -14,8 +13,7 @@ CLEANUP_KEY = "cleanup.key"
 """The files in the Job's TLS Secret with which a clean-up logs in to bypass row-level security."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MaintainTask:
+class MaintainTask(Record, kw_only=True):
     tasks: tuple[str, ...]
     deadline: str  # RFC 3339; heavy work stops then
     dry_run: bool = False

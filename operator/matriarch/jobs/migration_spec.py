@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any, Literal
 
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 from matriarch.jobs.topology_spec import Topology
 
 SEARCH_INDEXES_VARIABLE = "MATRIARCH_SEARCH_INDEXES"
 """A JSON list of `IndexedTable`. It is not in the payload, because an older image would refuse the unknown field."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class IndexedTable:
+class IndexedTable(Record, kw_only=True):
     name: str  # of the SearchIndex
     schema: str
     table: str
@@ -21,8 +20,7 @@ class IndexedTable:
     bypass_row_security: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MigrationOptions:
+class MigrationOptions(Record, kw_only=True):
     tool: Literal["prisma", "sql", "command"]
     flat: bool = False  # the source is a ConfigMap, which has one file per migration and no folders
     image: str = ""  # with `tool: command`, this stands for the name of the migration
@@ -32,11 +30,10 @@ class MigrationOptions:
     allow_missing: bool = False
     lock_timeout: int = 10  # seconds
     statement_timeout: int = 3600  # seconds
-    placeholders: dict[str, str] | None = field(default=None, metadata=LEFT_OUT)
+    placeholders: dict[str, str] | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MigrateTask:
+class MigrateTask(Record, kw_only=True):
     """Compare the production database with the source, and optionally apply what is pending."""
 
     action: Literal["check", "deploy"]
@@ -44,11 +41,10 @@ class MigrateTask:
     sqlite_path: str | None = None  # None: PostgreSQL, with the credentials in CREDENTIALS_FOLDER
     resolve: str | None = None  # the annotation matriarch.dev/resolve, carried out before a check
     applied_before: int | None = None  # the count at the check; a retried Pod learns from it what its predecessor did
-    topology: Topology | None = field(default=None, metadata=LEFT_OUT)  # for a multi-primary or sharded cluster
+    topology: Topology | None = None  # for a multi-primary or sharded cluster
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RehearseTask:
+class RehearseTask(Record, kw_only=True):
     """Restore a backup into a temporary database, and apply the pending migrations there."""
 
     options: MigrationOptions
@@ -60,38 +56,35 @@ class RehearseTask:
     folder: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HistoryResult:
+class HistoryResult(Record, kw_only=True):
     applied_count: int
     latest: str | None = None
     pending_count: int
     pending: tuple[str, ...] = ()
     failed: tuple[str, ...] = ()
+    rolled_back: tuple[str, ...] = ()  # those of `failed` that left nothing behind
     changed: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
     out_of_order: tuple[str, ...] = ()
-    warnings: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
+    warnings: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FindingResult:
+class FindingResult(Record, kw_only=True):
     migration: str
     kind: Literal["Destructive", "Locking", "NotAtomic", "MayFail", "SearchIndex"]
     message: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TimingResult:
+class TimingResult(Record, kw_only=True):
     name: str
     milliseconds: int
     lock: str | None = None
     lost: tuple[str, ...] = ()
-    changed: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
-    not_compared: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
+    changed: tuple[str, ...] = ()
+    not_compared: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MigrationResult:
+class MigrationResult(Record, kw_only=True):
     """What a Job found or did. A result that has this part knows the state of the database, even after a failure."""
 
     source_digest: str | None = None
@@ -100,8 +93,9 @@ class MigrationResult:
     timings: tuple[TimingResult, ...] = ()
     invalid_indexes: tuple[str, ...] = ()
     untouched: bool = False  # a failed deploy provably changed nothing
-    unfinished: bool = field(default=False, metadata=LEFT_OUT)  # needs a deploy even if nothing is pending
-    verified_lossless: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # allowances for the deploy
+    unfinished: bool = False  # needs a deploy even if nothing is pending
+    harmless: bool = False  # a check found that no rehearsal is needed
+    verified_lossless: tuple[str, ...] = ()  # allowances for the deploy
 
 
 def shortened(result: MigrationResult) -> MigrationResult:
@@ -111,7 +105,7 @@ def shortened(result: MigrationResult) -> MigrationResult:
     if history is not None:
         lists |= {
             name: getattr(history, name)
-            for name in ("pending", "failed", "changed", "missing", "out_of_order", "warnings")
+            for name in ("pending", "failed", "rolled_back", "changed", "missing", "out_of_order", "warnings")
         }
     if not any(lists.values()):  # The deploy needs this list, so it is the last to be cut.
         lists = {"verified_lossless": result.verified_lossless}

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Literal
 
+from matriarch.common.records import Record
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PredecessorTask:
+
+class PredecessorTask(Record, kw_only=True):
     # list: find the candidates, without a key. search: also open their backups. record: write a Succession.
     action: Literal["list", "search", "record"]
     requested: str | None = None  # spec.bootstrap.fromFolder

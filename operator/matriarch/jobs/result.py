@@ -1,46 +1,47 @@
 """The result that a Job reports to the controller. `spec.py` defines the Job's input.
 
-A Job writes a Result to /dev/termination-log and sets its exit code. This module uses only the standard library, so
-that both the controller and the Job can import it.
+A Job writes a Result to /dev/termination-log and sets its exit code.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import json
-from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.common.jsonclass import LEFT_OUT, decode, encode
+import msgspec
+
+from matriarch.common.errors import Blame
 from matriarch.common.reasons import Reason
+from matriarch.common.records import Record, always_written, without_defaults
+from matriarch.decide.backup.failed_checks import blames_backup
 from matriarch.decide.public_errors import JOB_LOG, public_message
 from matriarch.decide.restore.predecessor import SearchResult
 from matriarch.jobs.comparison_spec import Comparison
 from matriarch.jobs.drill_spec import DrillResult
-from matriarch.jobs.litestream import ShippedResult
 from matriarch.jobs.locate_spec import Located
 from matriarch.jobs.migration_spec import MigrationResult, shortened
+from matriarch.jobs.shipping_spec import ShippedResult
 from matriarch.jobs.spec import Exit
+from matriarch.postgres.failure_causes import blame_for
 from matriarch.repository.spec import KnownManifest
 
 TERMINATION_LOG = "/dev/termination-log"
 MAX_DEFECTS = 12
 RESULT_LIMIT = 4096  # bytes of a termination message that the kubelet keeps
 UNKNOWN_TASK = "list"
-"""`Result.task` when the payload could not be read. Controllers of 0.3.0 expect this value."""
+"""`Result.task` when the payload could not be read."""
 _RUN_USERS_SQL = ("migrate", "rehearse", "drill")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DatabaseResult:
+class DatabaseResult(Record, kw_only=True):
     name: str
     owner: str
     size: int  # bytes, as reported by pg_database_size
-    preloads: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # its extensions that need a preloaded library
+    preloads: tuple[str, ...] = ()  # its extensions that need a preloaded library
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PhysicalResult:
+class PhysicalResult(Record, kw_only=True):
     """The fields specific to a physical backup. LSNs are in PostgreSQL's text format."""
 
     start_lsn: str
@@ -55,8 +56,7 @@ class PhysicalResult:
     whole_size: int | None = None  # bytes of all files, including data inherited from parent backups
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupResult:
+class BackupResult(Record, kw_only=True):
     """One complete backup, as reported in a Backup's status. Sizes are in bytes, and times are RFC 3339 in UTC."""
 
     id: str  # random part of the name, e.g. k3vq7m2xw4
@@ -81,10 +81,10 @@ class BackupResult:
     databases: tuple[DatabaseResult, ...]
     tables: int
     rows: int
-    bookkeeping_rows: int = field(default=0, metadata=LEFT_OUT)  # those of `rows` that every new database has
+    bookkeeping_rows: int = 0  # those of `rows` that every new database has
     physical: PhysicalResult | None = None
-    folder: str | None = field(default=None, metadata=LEFT_OUT)  # set by a check: the cluster's folder in the store
-    database_count: int | None = field(default=None, metadata=LEFT_OUT)  # exact, whereas `databases` can be cut
+    folder: str | None = None  # set by a check: the cluster's folder in the store
+    database_count: int | None = None  # exact, whereas `databases` can be cut
 
     @property
     def suspect(self) -> bool:
@@ -92,8 +92,7 @@ class BackupResult:
         return self.physical is not None and self.physical.pages == "suspect"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreResult:
+class RestoreResult(Record, kw_only=True, omit_defaults=True):
     backup_id: str
     backup_name: str
     databases: tuple[str, ...]
@@ -101,21 +100,20 @@ class RestoreResult:
     rows: int
     sequences: int
     amcheck: bool
-    already_done: bool = False  # an earlier attempt with this restore_id made the switch, so this one did nothing
-    kept: tuple[str, ...] = ()  # the new names of the replaced databases that were kept
-    subscriptions: str = field(default="", metadata=LEFT_OUT)  # readable list of subscriptions restored as disabled
-    own: bool = field(default=False, metadata=LEFT_OUT)  # the backup is of this server, so they keep their slot names
-    left: str = field(default="", metadata=LEFT_OUT)  # readable list of subscriptions only in `kept` databases
-    unsaved: str = field(default="", metadata=LEFT_OUT)  # readable list of `kept` databases that no backup fully covers
-    superusers: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # created by this restore
-    roles_without_password: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # created by this restore
-    schemas: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # without a superuser: the restored schemas
-    kept_schemas: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # without a superuser: the replaced rows
-    state_time: str | None = field(default=None, metadata=LEFT_OUT)  # SQLite: of the state that was reached, RFC 3339
+    already_done: bool = always_written(default=False)  # an earlier attempt with this restore_id made the switch
+    kept: tuple[str, ...] = always_written(default=())  # the new names of replaced databases that were kept
+    subscriptions: str = ""  # readable list of subscriptions restored as disabled
+    own: bool = False  # the backup is of this server, so they keep their slot names
+    left: str = ""  # readable list of subscriptions only in `kept` databases
+    unsaved: str = ""  # readable list of `kept` databases that no backup fully covers
+    superusers: tuple[str, ...] = ()  # created by this restore
+    roles_without_password: tuple[str, ...] = ()  # created by this restore
+    schemas: tuple[str, ...] = ()  # without a superuser: the restored schemas
+    kept_schemas: tuple[str, ...] = ()  # without a superuser: the replaced rows
+    state_time: str | None = None  # SQLite: of the state that was reached, RFC 3339
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecoverResult:
+class RecoverResult(Record, kw_only=True, omit_defaults=True):
     """The recovered data on the volume. LSNs are in PostgreSQL's text format, and times are RFC 3339 in UTC."""
 
     backup_name: str
@@ -126,18 +124,17 @@ class RecoverResult:
     archived_until: str  # when the store received the newest WAL that follows the backup
     size: int  # bytes of the backup's files
     wal: int  # bytes replayed
-    reused: int = 0  # bytes copied from the data being replaced instead of downloaded
-    subscriptions: str = field(default="", metadata=LEFT_OUT)  # readable list of subscriptions that were disabled
-    own: bool = field(default=False, metadata=LEFT_OUT)  # the backup is of this cluster, so they keep their slot names
-    architecture: str | None = field(default=None, metadata=LEFT_OUT)  # of the node that recovered the data
-    backup_architecture: str | None = field(default=None, metadata=LEFT_OUT)
-    closed_by_import: str = field(default="", metadata=LEFT_OUT)  # the names of such databases
-    not_restored: str = field(default="", metadata=LEFT_OUT)  # a warning about later writes in the store
-    idle_until: str | None = field(default=None, metadata=LEFT_OUT)  # the source had no unarchived write before then
+    reused: int = always_written(default=0)  # bytes copied from the data being replaced instead of downloaded
+    subscriptions: str = ""  # readable list of subscriptions that were disabled
+    own: bool = False  # the backup is of this cluster, so they keep their slot names
+    architecture: str | None = None  # of the node that recovered the data
+    backup_architecture: str | None = None
+    closed_by_import: str = ""  # the names of such databases
+    not_restored: str = ""  # a warning about later writes in the store
+    idle_until: str | None = None  # the source had no unarchived write before then
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class GapResult:
+class GapResult(Record, kw_only=True):
     """A gap in a WAL archive; see `decide.restore.wal_gaps.WalGap`. Times are RFC 3339 in UTC."""
 
     since: str
@@ -145,8 +142,7 @@ class GapResult:
     lacking: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BaseResult:
+class BaseResult(Record, kw_only=True):
     """The end of a good physical backup."""
 
     id: str
@@ -155,8 +151,7 @@ class BaseResult:
     lsn: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WalResult:
+class WalResult(Record, kw_only=True):
     """The findings of a WAL archive check, and the expiry step that it took."""
 
     step: str  # a value of decide.backup.wal_retention.WalRetentionStep
@@ -171,38 +166,35 @@ class WalResult:
     again: str | None  # when expiry continues, RFC 3339
     frozen: str | None
     newest: str | None  # name of the newest segment
-    gaps: tuple[GapResult, ...] | None = field(default=None, metadata=LEFT_OUT)
-    """The newest gaps, oldest first. None if they were not checked, as in an older image, or cannot be determined."""
-    unsure: str | None = field(default=None, metadata=LEFT_OUT)  # why the gaps cannot be determined
-    windows: tuple[tuple[str, str], ...] = field(default=(), metadata=LEFT_OUT)  # the newest recoverable periods
-    bases: tuple[BaseResult, ...] | None = field(default=None, metadata=LEFT_OUT)  # None from an older image
-    oldest_backup: str | None = field(default=None, metadata=LEFT_OUT)  # when the oldest physical backup ended
-    oldest_schedule: str | None = field(default=None, metadata=LEFT_OUT)
+    gaps: tuple[GapResult, ...] | None = None
+    """The newest gaps, oldest first. None if they were not checked or cannot be determined."""
+    unsure: str | None = None  # why the gaps cannot be determined
+    windows: tuple[tuple[str, str], ...] = ()  # the newest recoverable periods
+    bases: tuple[BaseResult, ...] | None = None  # None if they were not checked
+    oldest_backup: str | None = None  # when the oldest physical backup ended
+    oldest_schedule: str | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MaintenanceResult:
+class MaintenanceResult(Record, kw_only=True):
     backups: int
     head: KnownManifest | None
     lost: tuple[str, ...] = ()
     wal: WalResult | None = None
-    other_keys: dict[str, int] = field(default_factory=dict)
+    other_keys: dict[str, int] = msgspec.field(default_factory=dict)
     """The number of backups that need each key that the Job lacks, by key id. See `manifest_reader.count_missing_keys`.
     """
-    defects: dict[str, str] | None = field(default=None, metadata=LEFT_OUT)
-    """The kind of defect of the newest MAX_DEFECTS backups that cannot be restored, by ID. None from an older image."""
+    defects: dict[str, str] | None = None
+    """The kind of defect of the newest MAX_DEFECTS backups that cannot be restored, by ID. None if unchecked."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExpiringBackup:
+class ExpiringBackup(Record, kw_only=True):
     """A backup that no retention rule keeps, and the time after which it may be deleted (RFC 3339, UTC)."""
 
     name: str
     after: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Result:
+class Result(Record, kw_only=True):
     """The content of a Job's termination log. `to_json` never exceeds RESULT_LIMIT bytes."""
 
     ok: bool
@@ -210,6 +202,7 @@ class Result:
     reason: str  # a Reason, or one of the task's own
     message: str
     retryable: bool = False
+    bad_backup: bool | None = None  # read it with `shows_bad_backup`
     backup: BackupResult | None = None
     restore: RestoreResult | None = None
     recover: RecoverResult | None = None
@@ -220,12 +213,18 @@ class Result:
     tend: MaintenanceResult | None = None
     going: tuple[ExpiringBackup, ...] = ()  # the backups that expire next, soonest first; may be truncated
     going_count: int | None = None  # the total number of expiring backups
-    not_restored: str = field(default="", metadata=LEFT_OUT)  # from the check of `latest`: as in RecoverResult
-    comparison: Comparison | None = field(default=None, metadata=LEFT_OUT)
-    shipped: ShippedResult | None = field(default=None, metadata=LEFT_OUT)
-    located: Located | None = field(default=None, metadata=LEFT_OUT)
-    predecessor: SearchResult | None = field(default=None, metadata=LEFT_OUT)
-    migration: MigrationResult | None = field(default=None, metadata=LEFT_OUT)
+    not_restored: str = ""  # from the check of `latest`: as in RecoverResult
+    comparison: Comparison | None = None
+    shipped: ShippedResult | None = None
+    located: Located | None = None
+    predecessor: SearchResult | None = None
+    migration: MigrationResult | None = None
+
+    def shows_bad_backup(self) -> bool:
+        """Return whether the Job failed because of the backup that it read."""
+        if self.bad_backup is not None:
+            return self.bad_backup
+        return blames_backup(self.reason, _blame_in_0_7(self.message))
 
     def without_row_values(self, where: str = JOB_LOG) -> Result:
         """Return the result as a status may show it. `where` names what shows the full error."""
@@ -237,7 +236,7 @@ class Result:
         """Serialize the result, dropping warnings and shortening the message and the lists until it fits."""
         result = self
         while True:
-            text = json.dumps(encode(result), sort_keys=True, ensure_ascii=False)
+            text = json.dumps(without_defaults(result), sort_keys=True, ensure_ascii=False)
             if len(text.encode()) <= RESULT_LIMIT:
                 return text
             if result.warnings:
@@ -261,7 +260,16 @@ class Result:
 
     @classmethod
     def from_json(cls, text: str) -> Result:
-        return decode(cls, json.loads(text))
+        return msgspec.json.decode(text, type=cls)
+
+
+def _blame_in_0_7(message: str) -> Blame | None:
+    """The image of 0.7 reports only a message, which has one of these texts or quotes PostgreSQL."""
+    if "This does not show that the backup is damaged." in message:
+        return "machine"
+    if message.startswith(("The dump ends in the middle", "The dump contains SQL that pg_dump does not generate")):
+        return "data"
+    return blame_for(message)
 
 
 def exit_code(result: Result) -> Exit:

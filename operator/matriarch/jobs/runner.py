@@ -28,6 +28,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import STALL_VARIABLE, until_stalled
 from matriarch.common.throttle import Throttle
+from matriarch.decide.backup.failed_checks import blames_backup
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.result import Result
@@ -192,5 +193,13 @@ def reason_of(error: MatriarchError) -> str:
 
 
 def failure(spec: JobSpec, error: MatriarchError) -> Result:
-    retryable = not isinstance(error, Refused | Corrupt)
-    return Result(ok=False, task=spec.task, reason=reason_of(error), message=str(error), retryable=retryable)
+    reason = reason_of(error)
+    is_bad = blames_backup(reason, error.blame) if isinstance(error, Corrupt) else reason == Reason.BACKUP_NOT_FOUND
+    return Result(
+        ok=False,
+        task=spec.task,
+        reason=reason,
+        message=error.describe(in_resource=True),
+        retryable=not isinstance(error, Refused | Corrupt),
+        bad_backup=is_bad,
+    )

@@ -1,8 +1,7 @@
 """The input that the controller passes to a Job. `result.py` defines the Job's output.
 
 The controller writes a JobSpec into the environment variable MATRIARCH_JOB. It contains no secrets, only the paths at
-which they are mounted. This module uses only the standard library, so that both the controller and the Job can import
-it.
+which they are mounted. Every default is omitted, and the Job may run the previous release, so a default never changes.
 
 The Job expects these mounts:
 
@@ -25,20 +24,21 @@ from __future__ import annotations
 
 import enum
 import json
-from dataclasses import dataclass, field
 from typing import Literal
 
+import msgspec
+
 from matriarch.common.errors import Refused
-from matriarch.common.jsonclass import LEFT_OUT, decode, encode
 from matriarch.common.reasons import Reason
+from matriarch.common.records import Record, without_defaults
 from matriarch.jobs.comparison_spec import CompareTask
 from matriarch.jobs.drill_spec import DrillTask
-from matriarch.jobs.litestream import ShippedTarget
 from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.locate_spec import LocateTask
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.jobs.migration_spec import MigrateTask, RehearseTask
 from matriarch.jobs.predecessor_spec import PredecessorTask
+from matriarch.jobs.shipping_spec import ShippedTarget
 from matriarch.jobs.topology_spec import ConvertTask
 from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.postgres.providers import LeftOut
@@ -65,16 +65,14 @@ class Exit(enum.IntEnum):
     CANCELLED = 143
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProbeTask:
+class ProbeTask(Record, kw_only=True):
     """Try whether a backup could be written to the store."""
 
     sqlite: bool = False  # the engine that claims an unused folder
     outage: int = 20  # seconds for which an unavailable store is retried
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MaintenanceTask:
+class MaintenanceTask(Record, kw_only=True):
     """Compare a store with its expected contents.
 
     With `wal`, also check its WAL archive. With `delete`, advance WAL expiry by one step: mark, wait or delete.
@@ -88,51 +86,46 @@ class MaintenanceTask:
     elsewhere: tuple[str, ...] = ()  # start LSNs of the backups in other stores
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class BackupTask:
+class BackupTask(Record, kw_only=True):
     # The file name, chosen in advance so that a retry finishes the same backup or reports its result. If None, the Job
     # generates a new name.
     name: str | None = None
     method: Literal["logical", "physical"] = "logical"
-    # Physical only: the mount path of the first host's data directory. None reads the files through a connection,
-    # which an image before 0.7 rejects.
+    # Physical only: the mount path of the first host's data directory. None reads the files through a connection.
     pgdata: str | None = None
     # Without `pgdata`: the first host's IP address, because kube-dns has no records for single instances.
-    address: str | None = field(default=None, metadata=LEFT_OUT)
+    address: str | None = None
     max_increments: int | None = None  # physical only: incremental backups per chain; None takes a full backup
-    incremental_only: bool = field(default=False, metadata=LEFT_OUT)  # fail instead of taking a full backup
+    incremental_only: bool = False  # fail instead of taking a full backup
     databases: tuple[str, ...] = ()  # empty: every database, but `postgres` only if it has users' tables
-    form: Literal["plain", "directory"] = field(default="plain", metadata=LEFT_OUT)  # logical only: one object or many
-    jobs: int = field(default=2, metadata=LEFT_OUT)  # directory format only: parallel sessions that read rows
+    form: Literal["plain", "directory"] = "plain"  # logical only: one object or many
+    jobs: int = 2  # directory format only: parallel sessions that read rows
     compression: bool = True
     encryption: bool = True  # the resource must ask for False explicitly; the result then carries a warning
     scheduled_for: str | None = None  # the scheduled time (RFC 3339); only recorded
     resource: str | None = None  # name of the Backup, recorded in the manifest
     schedule: str | None = None  # name of the BackupSchedule, recorded in the manifest for retention
-    retention: None = None  # unused; payloads of 0.3.0 have this key
     sweep: bool = True  # remove the leftovers of aborted backups; False if these credentials cannot delete
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreTask:
+class RestoreTask(Record, kw_only=True):
     backup: str  # any form of backupId; "latest" for the newest complete one
     mode: Literal["new", "in-place"]  # new: databases must be absent or empty; in-place: replaced in one step
     restore_id: str  # the Restore's uid; it names the temporary databases so that a retry finds them
     databases: tuple[str, ...] = ()  # empty: all databases in the backup
-    renamed: dict[str, str] | None = field(default=None, metadata=LEFT_OUT)  # name in the backup → name on the target
-    jobs: int | None = field(default=None, metadata=LEFT_OUT)  # directory format only; None: the backup's own value
-    left_out: LeftOut | None = field(default=None, metadata=LEFT_OUT)  # schemas and extensions
-    locale_fallback: bool = field(default=False, metadata=LEFT_OUT)  # the target's default replaces a missing locale
+    renamed: dict[str, str] | None = None  # name in the backup → name on the target
+    jobs: int | None = None  # directory format only; None: the backup's own value
+    left_out: LeftOut | None = None  # schemas and extensions
+    locale_fallback: bool = False  # the target's default replaces a missing locale
     keep_old: bool = False  # in-place: keep the replaced database as <name>_before_<id>
     manifest_sha256: str | None = None  # the manifest must match this checksum from the Backup's status
     allow_unencrypted: bool = False
     trust_source: bool = False  # accept a dump whose psql meta-commands are not restricted (CVE-2025-8714)
     amcheck: bool = True
-    shipped: ShippedTarget | None = field(default=None, metadata=LEFT_OUT)  # SQLite: restore this instead of `backup`
+    shipped: ShippedTarget | None = None  # SQLite: restore this instead of `backup`
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecoveryTarget:
+class RecoveryTarget(Record, kw_only=True):
     """How far WAL is replayed onto a physical backup.
 
     The kinds are those of `decide.restore.pitr.Target`, plus `backup`, which replays only the backup's own WAL.
@@ -142,16 +135,14 @@ class RecoveryTarget:
     value: str = ""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class WalPoint:
+class WalPoint(Record, kw_only=True):
     """A WAL position that the source's primary reported; see `decide.restore.pitr.CoveringPosition`."""
 
     timeline: int
     lsn: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RecoverTask:
+class RecoverTask(Record, kw_only=True):
     """Restore a physical backup as an instance's data directory, on a volume where no server is running.
 
     With `replaces`, the restore is in place and the volume already holds data. That data is only read, and the new data
@@ -165,13 +156,12 @@ class RecoverTask:
     manifest_sha256: str | None = None
     allow_unencrypted: bool = False
     replaces: bool = False
-    replaced: ClusterIdentity | None = field(default=None, metadata=LEFT_OUT)  # the cluster whose data is replaced
-    written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # all commits up to the target time precede this
+    replaced: ClusterIdentity | None = None  # the cluster whose data is replaced
+    written: WalPoint | None = None  # all commits up to the target time precede this
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TablesTask:
-    """Restore tables beside the live ones. An older image rejects this task, instead of restoring everything."""
+class TablesTask(Record, kw_only=True):
+    """Restore tables beside the live ones."""
 
     backup: str  # any form of backupId
     names: tuple[str, ...]  # as the user typed them
@@ -188,19 +178,17 @@ class TablesTask:
     free_bytes: int | None = None  # on the live primary's volume, if known
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class VerifyTask:
+class VerifyTask(Record, kw_only=True):
     backup: str = "latest"
     method: Literal["logical", "physical"] | None = None  # reject the other method; `latest` is the newest of this one
     allow_unencrypted: bool = False
     moment: RecoveryTarget | None = None  # physical only: check that this target is reachable, without a full read
     manifest_sha256: str | None = None  # with `moment`: the manifest must match this checksum
-    written: WalPoint | None = field(default=None, metadata=LEFT_OUT)  # as in RecoverTask; wait until it is archived
-    shipped: ShippedTarget | None = field(default=None, metadata=LEFT_OUT)  # SQLite: check this instead of `backup`
+    written: WalPoint | None = None  # as in RecoverTask; wait until it is archived
+    shipped: ShippedTarget | None = None  # SQLite: check this instead of `backup`
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProgressTarget:
+class ProgressTarget(Record, kw_only=True):
     """The resource whose status receives progress reports. An unavailable API server never fails the Job."""
 
     kind: Literal["Backup", "Restore"]
@@ -209,37 +197,35 @@ class ProgressTarget:
     uid: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobSpec:
+class JobSpec(Record, kw_only=True):
     """The complete input of a Job. The field with the name in `task` holds the payload."""
 
     task: Task
     cluster: ClusterIdentity
     store: StoreSpec | None = None
     keys: tuple[str, ...] = ()  # files in KEY_FOLDER; the first one encrypts, all can decrypt
-    max_rate: int | None = field(default=None, metadata=LEFT_OUT)  # bytes per second, before compression
+    max_rate: int | None = None  # bytes per second, before compression
     server: ServerSpec | None = None  # required for backup and restore
-    sqlite_file: str | None = field(default=None, metadata=LEFT_OUT)  # replaces `server`, and selects the engine
+    sqlite_file: str | None = None  # replaces `server`, and selects the engine
     report: ProgressTarget | None = None
     backup: BackupTask | None = None
     restore: RestoreTask | None = None
     recover: RecoverTask | None = None
     verify: VerifyTask | None = None
-    delete: None = None  # unused; payloads of 0.3.0 have this key
     retain: Retention | None = None
     drill: DrillTask | None = None
     tend: MaintenanceTask | None = None
-    compare: CompareTask | None = field(default=None, metadata=LEFT_OUT)
-    convert: ConvertTask | None = field(default=None, metadata=LEFT_OUT)
-    tables: TablesTask | None = field(default=None, metadata=LEFT_OUT)
-    undo: UndoTask | None = field(default=None, metadata=LEFT_OUT)
-    migrate: MigrateTask | None = field(default=None, metadata=LEFT_OUT)
-    rehearse: RehearseTask | None = field(default=None, metadata=LEFT_OUT)
-    maintain: MaintainTask | None = field(default=None, metadata=LEFT_OUT)
-    locate: LocateTask | None = field(default=None, metadata=LEFT_OUT)
-    predecessor: PredecessorTask | None = field(default=None, metadata=LEFT_OUT)
-    probe: ProbeTask | None = field(default=None, metadata=LEFT_OUT)
-    upgrade: UpgradeTask | None = field(default=None, metadata=LEFT_OUT)
+    compare: CompareTask | None = None
+    convert: ConvertTask | None = None
+    tables: TablesTask | None = None
+    undo: UndoTask | None = None
+    migrate: MigrateTask | None = None
+    rehearse: RehearseTask | None = None
+    maintain: MaintainTask | None = None
+    locate: LocateTask | None = None
+    predecessor: PredecessorTask | None = None
+    probe: ProbeTask | None = None
+    upgrade: UpgradeTask | None = None
 
     def __post_init__(self) -> None:
         if self.payload is None:
@@ -261,9 +247,9 @@ class JobSpec:
         return self.store
 
     def to_json(self) -> str:
-        return json.dumps(encode(self), sort_keys=True)
+        return json.dumps(without_defaults(self), sort_keys=True)
 
     @classmethod
     def from_json(cls, text: str) -> JobSpec:
         """Parse a JobSpec. Raises ValueError with the path of the first invalid or unknown field."""
-        return decode(cls, json.loads(text))
+        return msgspec.json.decode(text, type=cls)

@@ -5,17 +5,15 @@ Jobs receive it in their task, so the field names are JSON keys.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 
 EngineName: TypeAlias = Literal["pglogical", "citus", "fdw"]
 Role: TypeAlias = Literal["writer", "coordinator", "shard"]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Member:
+class Member(Record, kw_only=True):
     """One writer, coordinator or shard: an ordinary cluster with its own failover."""
 
     name: str  # w1, co, s2
@@ -26,15 +24,14 @@ class Member:
     leaving: bool = False  # the spec no longer has it
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Table:
+class Table(Record, kw_only=True):
     """The settings of one table. The first three options are for sharding, and the others for writers."""
 
     schema: str = "public"
     name: str
     key: str | None = None
     unenforced: bool = False
-    unenforced_keys: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)
+    unenforced_keys: tuple[str, ...] = ()
     home_writer: str | None = None
     random_keys: bool = False
 
@@ -46,8 +43,7 @@ class Table:
         return self.unenforced or key_name in self.unenforced_keys
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Topology:
+class Topology(Record, kw_only=True):
     engine: EngineName
     database: str
     owner: str
@@ -58,20 +54,19 @@ class Topology:
     # restored copy cannot connect to the members of its original.
     ca_file: str = "/run/matriarch/tls/server-ca.crt"
     # The home of every table that needs one and has no setting in `tables`.
-    home_writer: str | None = field(default=None, metadata=LEFT_OUT)
+    home_writer: str | None = None
     # The first member has an ordinary cluster's data, and there are no clients yet. A sharding engine connects the
     # members as usual, but leaves the tables to `ShardingConversion.distribute_existing` and does not report them.
-    converting: bool = field(default=False, metadata=LEFT_OUT)
+    converting: bool = False
     # Where Citus keeps the tables that are not in `tables`, and which of them it copies to the shards in any case.
-    unlisted_tables: Literal["reference", "coordinator"] = field(default="reference", metadata=LEFT_OUT)
-    reference_tables: tuple[Table, ...] = field(default=(), metadata=LEFT_OUT)
+    unlisted_tables: Literal["reference", "coordinator"] = "reference"
+    reference_tables: tuple[Table, ...] = ()
 
     def member(self, name: str) -> Member:
         return next(member for member in self.members if member.name == name)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConvertTask:
+class ConvertTask(Record, kw_only=True):
     """Finish the conversion of an ordinary cluster's data, once the members are connected."""
 
     topology: Topology

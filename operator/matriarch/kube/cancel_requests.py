@@ -14,7 +14,8 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from matriarch.common.documents import from_document
+import msgspec
+
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.kube.client import Kube, Object
 from matriarch.reports.activity import Cancellation
@@ -66,4 +67,4 @@ async def request_cancel(kube: Kube, cluster: Object, instance: str, statement_i
             await write_request(kube, cluster, key, None)
     if "reason" in response:
         raise (Refused if response["refused"] else Unavailable)(response["message"], reason=response["reason"])
-    return from_document(Cancellation, response)
+    return msgspec.convert(response, Cancellation)

@@ -30,6 +30,11 @@ class ApiError(MatriarchError):
         self.reason = reason
         self.server_message = server_message or message
 
+    @property
+    def lacks_dry_run(self) -> bool:
+        """Whether a webhook has rejected the request because it does not support dry runs."""
+        return "dry run" in self.server_message
+
 
 class NotFound(ApiError):  # noqa: N818 - named after the outcome
     """The object or its kind does not exist."""

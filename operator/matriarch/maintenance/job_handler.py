@@ -9,7 +9,8 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlencode
 
-from matriarch.common.documents import to_document
+import msgspec
+
 from matriarch.common.errors import MatriarchError
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER
 from matriarch.common.reasons import Reason
@@ -58,7 +59,7 @@ async def run_maintenance(job: Job, task: MaintainTask) -> Result:
         await runner.run()
     finally:  # A run that is stopped has still deleted rows, so its results are saved too.
         reporter.cancel()
-        results = json.dumps(to_document(bounded(runner.results)))
+        results = json.dumps(msgspec.to_builtins(bounded(runner.results)))
         log.info("results: %s", results)
         for attempt in range(SAVE_ATTEMPTS):
             await asyncio.sleep(attempt * 2)
@@ -88,7 +89,7 @@ def _database(spec: JobSpec, task: MaintainTask) -> Database:
         connect_as_application,
         _application().database or "postgres",
         task,
-        connect_as_cleanup if Path(certificate).exists() else None,  # An older operator issues none.
+        connect_as_cleanup,
     )
 
 

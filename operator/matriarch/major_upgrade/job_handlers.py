@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 from matriarch.backup.postgresql.drill import checks
@@ -20,7 +19,7 @@ from matriarch.jobs.upgrade_spec import UpgradeTask
 from matriarch.major_upgrade import contents
 from matriarch.major_upgrade.pg_upgrade import upgrade_copy
 from matriarch.major_upgrade.servers import private_server, running
-from matriarch.major_upgrade.volume import require_space, upgrade_volume
+from matriarch.major_upgrade.volume import upgrade_volume
 from matriarch.sql.server import Server
 
 
@@ -33,8 +32,6 @@ async def check(job: Job, task: UpgradeTask) -> Result:
             target = await contents.read_capabilities(server)
     source_contents = await contents.read_contents(Server.from_spec(job.spec.server, job.spec.server.hosts[0]))
     contents.require_upgradable(source_contents, target)
-    if task.volume:  # A controller before 0.7 leaves this check to the Job.
-        await asyncio.to_thread(require_space, Path(task.volume))
     return job.completed(
         f"PostgreSQL {task.target} has every extension.",
         warnings=tuple(contents.security_warnings(source_contents, target)),

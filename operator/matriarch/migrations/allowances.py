@@ -6,8 +6,7 @@ part of a table, such as `account.staff`. A table does not stand for its columns
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 from dataclasses import dataclass
 
 
@@ -34,14 +33,3 @@ ALLOW_NONE = Allowance()
 
 def _normalize(name: str) -> str:
     return name.replace('"', "").lower().removeprefix("public.")
-
-
-def allow_advice(entries: Iterable[str], *, suggest_rehearsal: bool = False) -> str:
-    """`decide/migration/advice.py` rewords the plain advice for a Migration."""
-    options = " ".join(f"--allow-destructive {shlex.quote(entry)}" for entry in dict.fromkeys(entries))
-    if suggest_rehearsal:
-        return (
-            "Deploy with --rehearse first: it lists every loss, and accepts data that was only moved. "
-            f"If the loss is intended, add {options} to the command."
-        )
-    return f"If that is intended, add {options} to the command."

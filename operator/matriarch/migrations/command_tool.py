@@ -26,6 +26,7 @@ from matriarch.migrations.comparison.tables import open_comparison
 from matriarch.migrations.database import open_database
 from matriarch.migrations.drivers.base import LOCK_MODES, Lock, Table, Timeouts
 from matriarch.migrations.known_tools import TOOL_HISTORIES
+from matriarch.migrations.other_tools.dropped_protections import watch_protections, with_lost_protections
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import Rehearsal, RehearsedMigration
 from matriarch.migrations.restored_copy import Copy
@@ -131,10 +132,28 @@ async def run(url: str, options: MigrationOptions) -> CommandOutcome:
     return CommandOutcome(int(code), round(seconds * 1000))
 
 
+async def run_on_copy(copy: Copy, options: MigrationOptions) -> CommandOutcome:
+    """Like `run`. Raises Refused (CopyNotReached) if the command succeeds without a connection to the copy."""
+    was_opened = await watch_copy(copy)
+    outcome = await run(copy.url, options)
+    if outcome.exit_code == 0 and not await was_opened():
+        raise copy_not_opened()
+    return outcome
+
+
+def copy_not_opened() -> Refused:
+    return Refused(
+        "The command succeeded without opening the copy, so nothing was rehearsed. It may have migrated another "
+        "database: check that one, and make the command take its database from DATABASE_URL.",
+        reason=MigrationReason.COPY_NOT_REACHED,
+    )
+
+
 async def rehearse(
     copy: Copy, name: str, run_tool: Callable[[], Awaitable[CommandOutcome]], scratch: Path | None = None
 ) -> Rehearsal:
     """Compare the copy before and after `run_tool`, which counts as one migration with this name."""
+    protected = await watch_protections(copy)
     with open_comparison(scratch, copy.original_url) as comparison:
         async with open_database(copy.url) as database:
             tables = await database.read_tables()
@@ -157,12 +176,33 @@ async def rehearse(
             untouched = await asyncio.to_thread(untouched_tables, *map(sqlite_path, (copy.original_url, copy.url)))
         async with open_database(copy.url) as database:
             differences = await comparison.compare(database, untouched=untouched)
-    differences.losses = [
-        loss for loss in differences.losses if loss.table not in TOOL_HISTORIES or loss.kind != "Rows"
-    ]
+    losses = await with_lost_protections(copy, protected, differences.losses)
+    differences.losses = [loss for loss in losses if loss.table not in TOOL_HISTORIES or loss.kind != "Rows"]
     differences.changed = [rows for rows in differences.changed if rows.table not in TOOL_HISTORIES]
     strongest = max(locks, key=Lock.strength, default=None)
     return Rehearsal((RehearsedMigration.of(name, outcome.milliseconds / 1000, strongest, differences),))
+
+
+async def watch_copy(copy: Copy) -> Callable[[], Awaitable[bool]]:
+    """Return a function that reports whether the copy has been opened since this call."""
+    if copy.superuser is not None:
+        sessions = await end_sessions(copy)
+
+        async def had_session() -> bool:
+            return await end_sessions(copy) > sessions
+
+        return had_session
+
+    # In WAL mode, even a reader creates files beside the database, which changes the folder's modification time.
+    async with open_database(copy.url, durable=False) as database:
+        await database.query("PRAGMA journal_mode = WAL")
+    folder = sqlite_path(copy.url).parent
+    os.utime(folder, (0, 0))
+
+    async def has_folder_changed() -> bool:
+        return folder.stat().st_mtime > 0
+
+    return has_folder_changed
 
 
 async def end_sessions(copy: Copy) -> int:

@@ -7,11 +7,12 @@ from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from matriarch.common.errors import MatriarchError
-from matriarch.migrations.allowances import Allowance, allow_advice
+from matriarch.common.errors import NO_STEP, MatriarchError, NextStep
+from matriarch.migrations.allowances import Allowance
 from matriarch.migrations.drivers.base import Database, JudgesResult, Timeouts
 from matriarch.migrations.history import HISTORY_TABLES
-from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan, resolve_advice
+from matriarch.migrations.next_steps import allow_step, resolve_step
+from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
 from matriarch.migrations.resolve import record_corrections
 from matriarch.migrations.runner import AppliedMigration, Failure, apply_migration
 from matriarch.migrations.source import MigrationSource
@@ -43,13 +44,14 @@ class DeployResult:
 class DeployFailed(MatriarchError):  # noqa: N818 - named after the outcome
     """A migration started and did not finish. `result` says what was applied."""
 
-    def __init__(self, result: DeployResult, failure: Failure, *, suggest_rehearsal: bool = False) -> None:
+    def __init__(self, result: DeployResult, failure: Failure) -> None:
         earlier = f" Applied before it: {len(result.applied)} of {len(result.plan.pending)} pending migrations."
-        fix = resolve_advice(failure.message) if failure.needs_resolve else "Deploy again."
-        if failure.unallowed:
-            advice = allow_advice(failure.unallowed, suggest_rehearsal=suggest_rehearsal and not failure.needs_resolve)
-            fix = f"{advice} {fix}" if failure.needs_resolve else advice
-        super().__init__(f"Migration {failure.migration} failed. {failure.message}{earlier} {fix}")
+        super().__init__(f"Migration {failure.migration} failed. {failure.message}{earlier}")
+        self.next_step = allow_step(failure.unallowed) if failure.unallowed else NO_STEP
+        if failure.needs_resolve:
+            self.next_step += resolve_step(failure.error, is_rolled_back=failure.outcome == "RolledBack")
+        elif not failure.unallowed:
+            self.next_step = NextStep(command="Deploy again.")
         self.reason = failure.reason
         self.result = result
         self.failure = failure
@@ -69,14 +71,13 @@ async def deploy(
     progress: ProgressCallback = ignore_progress,
     on_plan: Callable[[Plan], None] | None = None,
     before_changes: Callable[[Plan], Awaitable[Collection[str] | None]] | None = None,
-    rehearses: bool = False,
-    suggest_rehearsal: bool = False,
+    may_rehearse: bool = False,
 ) -> DeployResult:
     """Apply the pending migrations in order.
 
     `on_plan` receives the plan before it is checked. `before_changes` runs under the deploy lock if the plan is
-    accepted and something is pending, and stops the deploy if it raises. If it `rehearses`, nothing is refused as
-    destructive before it, and it returns `Rehearsal.verified`.
+    accepted and something is pending, and stops the deploy if it raises. If it `may_rehearse`, nothing is refused
+    as destructive before it, and it returns `Rehearsal.verified`.
 
     Raises DeployFailed. Any other MatriarchError means that no migration has started, or that all were applied and
     their result was refused (see JudgesResult).
@@ -87,8 +88,8 @@ async def deploy(
         plan = await read_plan(database, source)
         if on_plan is not None:
             on_plan(plan)
-        allowed = plan.pending if rehearses else allow_destructive
-        check_plan(plan, allowed, allow_missing=allow_missing, suggest_rehearsal=suggest_rehearsal)
+        allowed = plan.pending if may_rehearse else allow_destructive
+        check_plan(plan, allowed, allow_missing=allow_missing)
         await record_corrections(database, source)
         pending = set(plan.pending)
         if not pending:
@@ -111,7 +112,9 @@ async def deploy(
             progress(DeployProgress("Applying", file.name, len(applied), len(pending)))
             allowance = Allowance.of(file.name, allow_destructive)
             suspected = plan.unallowed(file.name, allow_destructive)
-            outcome = await apply_migration(database, file, table, allowance=allowance, suspected=suspected)
+            outcome = await apply_migration(
+                database, file, table, allowance=allowance, suspected=suspected, later_files=files[len(applied) + 1 :]
+            )
             if isinstance(outcome, Failure):
                 failure = outcome
                 break
@@ -126,5 +129,5 @@ async def deploy(
         if failure is None and isinstance(database, JudgesResult):
             await database.finish_deploy()
     if failure is not None:
-        raise DeployFailed(result, failure, suggest_rehearsal=suggest_rehearsal)
+        raise DeployFailed(result, failure)
     return result

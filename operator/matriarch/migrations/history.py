@@ -10,7 +10,6 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Literal
 
-from matriarch.decide.migration.advice import ROLLED_BACK
 from matriarch.migrations.source import MigrationFile, MigrationSource, Tool
 from matriarch.migrations.source.names import file_number
 
@@ -18,6 +17,8 @@ HISTORY_TABLES: dict[Tool, str] = {"prisma": "_prisma_migrations", "sql": "_matr
 
 State = Literal["Applied", "Pending", "Failed", "Changed", "Missing"]
 
+ROLLED_BACK = "It was rolled back, and none of its statements were applied."
+"""Ends the log of such a failure. Stored histories have no other record of the outcome, so the text must not change."""
 MARKED_PENDING = "Marked as pending by the user."  # the log of a rolled-back row that `resolve --pending` writes
 
 # The table has Prisma's columns, so the row's ID carries the mark: a UUID of version 8 (custom) instead of 4.

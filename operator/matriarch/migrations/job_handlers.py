@@ -17,8 +17,9 @@ from pathlib import Path
 from typing import get_args
 from urllib.parse import urlencode
 
+import msgspec
+
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.jsonclass import decode
 from matriarch.common.migration_paths import CREDENTIALS_FOLDER, SOURCE_FOLDER
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
@@ -38,7 +39,6 @@ from matriarch.jobs.migration_spec import (
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.migrations import command_tool
-from matriarch.migrations.allowances import allow_advice
 from matriarch.migrations.database import Database, Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed, DeployProgress, deploy
 from matriarch.migrations.drivers.base import JudgesResult, WarnsAboutDeploy
@@ -80,18 +80,21 @@ async def _check(database: Database, source: MigrationSource, task: MigrateTask)
         unfinished = isinstance(database, JudgesResult) and await database.is_deploy_unfinished()
         search_findings = await _search_findings(database, source, plan)
     report = _report(plan, source)
-    report = replace(report, unfinished=unfinished, findings=(*search_findings, *report.findings))
+    findings = (*search_findings, *report.findings)
+    report = replace(report, unfinished=unfinished, harmless=plan.harmless, findings=findings)
     try:
         check_plan(plan, task.options.allow_destructive, allow_missing=task.options.allow_missing)
     except Refused as error:
-        return _result("migrate", report, str(error), error.reason)
+        return _result("migrate", report, error.describe(in_resource=True), error.reason)
     return _result(
         "migrate", report, f"{counted(_applied_count(plan), 'migration')} applied, {len(plan.pending)} pending."
     )
 
 
 async def _search_findings(database: Database, source: MigrationSource, plan: Plan) -> list[FindingResult]:
-    indexes = [decode(IndexedTable, entry) for entry in json.loads(os.environ.get(SEARCH_INDEXES_VARIABLE, "[]"))]
+    indexes = [
+        msgspec.convert(entry, IndexedTable) for entry in json.loads(os.environ.get(SEARCH_INDEXES_VARIABLE, "[]"))
+    ]
     if not indexes or database.engine != "postgresql":
         return []
     findings = search_index_findings(await pending_files(database, source, plan), indexes)
@@ -158,13 +161,12 @@ async def _deploy(database: Database, source: MigrationSource, task: MigrateTask
     if error is None:
         return _result("migrate", report, f"Applied {counted(count, 'migration')}.")
     if isinstance(error, DeployFailed):
-        message = f"Migration {error.failure.migration} failed. {error.failure.message}"
-        if error.failure.unallowed:
-            message += f" {allow_advice(error.failure.unallowed)}"
+        cause = f"Migration {error.failure.migration} failed. {error.failure.message}"
+        message = error.next_step.after(cause, in_resource=True)
         log.error("%s", message)
         message = _public_failure(message, error.failure, source)
     else:
-        message = str(error)
+        message = error.describe(in_resource=True)
     return _result("migrate", report, f"{message} Migrations applied by this run: {count}.", error.reason)
 
 
@@ -177,12 +179,13 @@ async def _run_command(task: MigrateTask, url: str) -> Result:
         )
     if task.action == "check":  # The Pod has started, so the image can be pulled and has a shell.
         async with open_database(url) as database:
-            report = MigrationResult(invalid_indexes=await database.invalid_indexes())
+            is_empty = not await database.read_tables()
+            report = MigrationResult(invalid_indexes=await database.invalid_indexes(), harmless=is_empty)
         return _result("migrate", report, "The database and the image are available.")
     try:
         tool_url = await command_tool.deploy_url(url)
     except (Refused, Unavailable) as error:
-        return _result("migrate", MigrationResult(untouched=True), str(error), error.reason)
+        return _result("migrate", MigrationResult(untouched=True), error.describe(in_resource=True), error.reason)
     outcome = await command_tool.run(tool_url, task.options)
     invalid: tuple[str, ...] = ()
     with contextlib.suppress(MatriarchError):  # A lost connection must not hide the command's outcome.
@@ -222,7 +225,7 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
         for warning in job.tracker.warnings:
             log.warning("%s", warning)
         if source is None:
-            run_tool = partial(command_tool.run, copy.url, options)
+            run_tool = partial(command_tool.run_on_copy, copy, options)
             rehearsal = await command_tool.rehearse(copy, options.image, run_tool, scratch)
         else:
             async with open_database(copy.url, durable=False) as database:
@@ -251,8 +254,8 @@ async def run_rehearsal(job: Job, task: RehearseTask) -> Result:
     try:
         check_rehearsal(rehearsal, options.allow_destructive)
     except Refused as error:
-        log.warning("%s", error)
-        message = str(error)
+        message = error.describe(in_resource=True)
+        log.warning("%s", message)
         if rehearsal.failure is not None and source is not None:
             message = _public_failure(message, rehearsal.failure, source)
         return _result("rehearse", report, message, error.reason)
@@ -288,7 +291,7 @@ def _read_source(options: MigrationOptions) -> MigrationSource:
             "The migration files have changed since they were checked. Give each release its own image tag.",
             reason=Reason.SOURCE_CHANGED,
         )
-    return source
+    return replace(source, in_resource=True)
 
 
 def _digest(source: MigrationSource) -> str:
@@ -329,6 +332,7 @@ def _report(
         pending_count=len(plan.pending),
         pending=plan.pending,
         failed=plan.names("Failed"),
+        rolled_back=plan.rolled_back,
         changed=plan.names("Changed"),
         missing=plan.names("Missing"),
         out_of_order=tuple(migration.name for migration in plan.migrations if migration.out_of_order),

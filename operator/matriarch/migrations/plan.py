@@ -7,11 +7,11 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from matriarch.common.errors import Refused
-from matriarch.decide.migration.advice import AFTER_ROLLBACK
-from matriarch.migrations.allowances import allow_advice
+from matriarch.common.errors import NO_STEP, NextStep, Refused
+from matriarch.decide.migration.advice import RESOLVE
 from matriarch.migrations.drivers.base import Database, JudgesResult, Table
 from matriarch.migrations.foreign_history import ForeignHistory, read_foreign_histories
+from matriarch.migrations.harmless import is_harmless
 from matriarch.migrations.history import (
     HISTORY_TABLES,
     MARKED_PENDING,
@@ -23,9 +23,11 @@ from matriarch.migrations.history import (
     with_corrections,
 )
 from matriarch.migrations.lint import Finding, lint
+from matriarch.migrations.next_steps import ADOPT, ALLOW_MISSING, allow_step, resolve_step
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.selection import select_files
 from matriarch.migrations.source import Engine, MigrationFile, MigrationSource, Tool
+from matriarch.migrations.source.model import bad_source
 from matriarch.migrations.source.names import file_number
 from matriarch.migrations.statements import split_statements
 
@@ -47,6 +49,7 @@ class Plan:
     warnings: tuple[str, ...] = ()  # such as files that are not run
     refusals: tuple[str, ...] = ()  # problems of the files that stop a deploy
     needs_adoption: str | None = None  # says which pending migrations another tool's history records
+    harmless: bool = False  # the pending migrations cannot change an existing value or rule
 
     def names(self, state: State) -> tuple[str, ...]:
         return tuple(migration.name for migration in self.migrations if migration.state == state)
@@ -59,6 +62,11 @@ class Plan:
     @property
     def pending(self) -> tuple[str, ...]:
         return self.names("Pending")
+
+    @property
+    def rolled_back(self) -> tuple[str, ...]:
+        """The failed migrations that left nothing behind."""
+        return tuple(migration.name for migration in self.migrations if left_nothing_behind(migration.error))
 
     @property
     def up_to_date(self) -> bool:
@@ -93,8 +101,9 @@ async def read_plan(database: Database, source: MigrationSource) -> Plan:
         needs_baseline=history is None and _has_tables_in_use(database, tables, foreign),
         layout=source.layout,
         warnings=(*selected.warnings, *warnings, *_session_warnings(runnable, database.engine)),
-        refusals=(*selected.refusals, *_file_refusals(pending), *_renamed(source, pending, rows)),
+        refusals=(*selected.refusals, *_file_refusals(source, pending), *_renamed(source, pending, rows)),
         needs_adoption=needs_adoption,
+        harmless=await asyncio.to_thread(is_harmless, pending, tables, database.engine),
     )
 
 
@@ -158,7 +167,7 @@ def _compare_foreign(
         if names := [name for name in pending if name in recorded]:
             fact = f"The {history.tool} history in {history.table} already records {join_names(names)}."
             if history.describes(source):
-                obstacle = f"{fact} Run `matriarch migrate adopt`, so that nothing runs twice."
+                obstacle = source.advise(fact, ADOPT)
             else:
                 warnings.append(f"{fact} Only the numbers match, so it is taken for that of another application.")
         elif history.error and (history.in_own_schema or history.tool == source.layout):
@@ -175,10 +184,11 @@ def _renamed(source: MigrationSource, pending: Sequence[MigrationFile], rows: Se
     for file in pending:
         row = missing.get(file_number(file.name))
         if row and file.runs_once and file.name not in recorded and file.matches(row.checksum):
-            yield (
-                f"Migration {file.name} was already applied as {row.migration_name}. Restore that name, or run "
-                f"`matriarch migrate resolve --applied {file.name}`."
+            step = NextStep(
+                command=f"Restore that name, or run `matriarch migrate resolve --applied {file.name}`.",
+                resource=f"Restore that name, or set the annotation {RESOLVE}=applied/{file.name}.",
             )
+            yield source.advise(f"Migration {file.name} was already applied as {row.migration_name}.", step)
 
 
 def _cascade_warnings(source: MigrationSource, pending: Sequence[MigrationFile]) -> Iterator[str]:
@@ -212,31 +222,32 @@ def _session_warnings(files: Sequence[MigrationFile], engine: Engine) -> Iterato
 def check_files(source: MigrationSource) -> None:
     """Raise Refused (BadMigrationSource) unless the files can be deployed to an empty database. Pure."""
     selected = select_files(source, ())
-    _raise_refusals([*selected.refusals, *_file_refusals(selected.files)])
+    _raise_refusals([*selected.refusals, *_file_refusals(source, selected.files)])
 
 
-def _file_refusals(files: Sequence[MigrationFile]) -> list[str]:
-    return [f"Migration {file.name} cannot run: {file.refusal}" for file in files if file.refusal]
+def _file_refusals(source: MigrationSource, files: Sequence[MigrationFile]) -> list[str]:
+    refused = [file for file in files if file.refusal]
+    return [source.advise(f"Migration {file.name} cannot run: {file.refusal}", file.next_step) for file in refused]
 
 
 def _raise_refusals(refusals: Sequence[str], limit: int = 3) -> None:
     if refusals:
-        more = f" `matriarch migrate status` lists {len(refusals) - limit} more." if len(refusals) > limit else ""
-        raise Refused(" ".join(refusals[:limit]) + more, reason=MigrationReason.BAD_SOURCE)
+        more = len(refusals) - limit
+        step = NextStep(f"`matriarch migrate status` lists {more} more.", f"The Job's log has {more} more.")
+        raise bad_source(" ".join(refusals[:limit]), step if more > 0 else NO_STEP)
 
 
-def check_plan(
-    plan: Plan, allow_destructive: Collection[str] = (), *, allow_missing: bool = False, suggest_rehearsal: bool = False
-) -> None:
+def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_missing: bool = False) -> None:
     """Raise Refused if the plan must not be deployed. Pure.
 
     Missing migrations alone are no obstacle, because an older release of the application has fewer files.
     """
     if failed := [migration for migration in plan.migrations if migration.state == "Failed"]:
+        first = failed[0]
         raise Refused(
-            f"Migration {failed[0].name} failed in an earlier deploy: {failed[0].error} "
-            f"{resolve_advice(failed[0].error)}",
+            f"Migration {first.name} failed in an earlier deploy: {first.error}",
             reason=MigrationReason.UNRESOLVED,
+            next_step=resolve_step(first.error or "", is_rolled_back=first.name in plan.rolled_back),
         )
     if changed := plan.names("Changed"):
         raise Refused(
@@ -251,38 +262,30 @@ def check_plan(
         return
     if (missing := plan.names("Missing")) and not allow_missing:
         raise Refused(
-            f"These migrations were applied, but are not in the directory: {join_names(missing)}. Restore the files, "
-            "or use --allow-missing, or allowMissing in a Migration, if they were removed on purpose.",
+            f"These migrations were applied, but are not in the directory: {join_names(missing)}. Restore the files.",
             reason=MigrationReason.MISSING,
+            next_step=ALLOW_MISSING,
         )
     if plan.needs_baseline:
         raise Refused(
-            f"The database has tables, but no {HISTORY_TABLES[plan.tool]} table. Name the last migration that it "
-            "already contains with `matriarch migrate adopt --up-to NAME`.",
+            f"The database has tables, but no {HISTORY_TABLES[plan.tool]} table.",
             reason=MigrationReason.NOT_BASELINED,
+            next_step=NextStep(
+                command="Name the last migration that it already contains with `matriarch migrate adopt --up-to NAME`.",
+                resource=f"Name the last migration that it already contains with the annotation {RESOLVE}=up-to/NAME.",
+            ),
         )
     blocking = (finding for finding in plan.findings if finding.blocks)
-    refuse_findings(blocking, allow_destructive, suggest_rehearsal=suggest_rehearsal)
+    refuse_findings(blocking, allow_destructive)
 
 
-def resolve_advice(logs: str | None) -> str:
-    if left_nothing_behind(logs):
-        return AFTER_ROLLBACK
-    return (
-        "Repair the database, then run `matriarch migrate resolve` with --rolled-back or --applied, or restore the "
-        "backup."
-    )
-
-
-def refuse_findings(
-    findings: Iterable[Finding], allow_destructive: Collection[str], *, suggest_rehearsal: bool = False
-) -> None:
+def refuse_findings(findings: Iterable[Finding], allow_destructive: Collection[str]) -> None:
     """Raise Refused (DestructiveMigration) unless all the destructive statements are allowed. Pure."""
     if refused := [finding for finding in findings if finding.unallowed(allow_destructive)]:
         listed = " ".join(f"{finding.migration}, line {finding.line}: {finding.message}" for finding in refused)
         entries = (entry for finding in refused for entry in finding.unallowed(allow_destructive))
-        advice = allow_advice(entries, suggest_rehearsal=suggest_rehearsal)
-        raise Refused(f"These statements destroy data. {listed} {advice}", reason=MigrationReason.DESTRUCTIVE)
+        message = f"These statements destroy data. {listed}"
+        raise Refused(message, reason=MigrationReason.DESTRUCTIVE, next_step=allow_step(entries))
 
 
 def join_names(names: Sequence[str], limit: int = 10) -> str:

@@ -6,8 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from matriarch.common.errors import Refused
-from matriarch.migrations.allowances import ALLOW_ALL, Allowance, allow_advice
+from matriarch.common.errors import NextStep, Refused
+from matriarch.migrations.allowances import ALLOW_ALL, Allowance
 from matriarch.migrations.comparison.hints import read_hints
 from matriarch.migrations.comparison.rows import ChangedRows, Differences, MovedValues
 from matriarch.migrations.comparison.tables import Comparison, open_comparison
@@ -19,7 +19,9 @@ from matriarch.migrations.deploy import (
 )
 from matriarch.migrations.drivers.base import Database, Lock, Timeouts
 from matriarch.migrations.guards.losses import Loss
+from matriarch.migrations.guards.protections import PROTECTIONS, ROW_FILTERS, restore_advice
 from matriarch.migrations.history import HISTORY_TABLES
+from matriarch.migrations.next_steps import allow_step, declare_extension
 from matriarch.migrations.plan import Plan, check_plan, pending_files, read_plan
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.runner import AppliedMigration, Failure, apply_migration
@@ -30,8 +32,6 @@ from matriarch.sql import tokens
 
 __all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehearse"]
 
-# Without these, later writes silently store other data, or other roles see it.
-_GUARD_DATA = ("Trigger", "Policy", "Default", "Rule")
 _FAIL_ONLY_A_CHECK = ("Unique", "Overwritten")
 
 
@@ -124,7 +124,7 @@ async def rehearse(
                     break
                 await copy.reset_session()
                 differences = await comparison.compare(copy, read_hints(file.sql, copy.engine), outcome.losses)
-                cascaded[file.name] = [loss for loss in outcome.side_effects if loss.kind != "Rows"]
+                cascaded[file.name] = _cascaded(outcome)
                 verified += _disproved_losses(file.name, outcome, plan, differences)
                 rehearsed.append(RehearsedMigration.of(file.name, outcome.seconds, outcome.lock, differences))
                 progress(DeployProgress("Applied", file.name, len(rehearsed), len(pending), outcome.seconds))
@@ -135,7 +135,8 @@ async def rehearse(
                 _with_final_losses(migration, comparison, cascaded[migration.name], remaining)
                 for migration in rehearsed
             )
-            return Rehearsal(migrations, failure, tuple(verified))
+            lost = {f"{migration.name}:{loss.object_name}" for migration in migrations for loss in migration.losses}
+            return Rehearsal(migrations, failure, tuple(entry for entry in verified if entry not in lost))
 
 
 def _without_tablespace_locations(file: MigrationFile) -> MigrationFile:
@@ -153,6 +154,13 @@ def _without_tablespace_locations(file: MigrationFile) -> MigrationFile:
     return replace(file, up_sql=sql)
 
 
+def _cascaded(outcome: AppliedMigration) -> list[Loss]:
+    """Return what CASCADE or a rebuild has dropped, except the row filters that the same file has restored."""
+    restored = {loss for loss in outcome.losses if loss.kind in ROW_FILTERS and loss not in outcome.side_effects}
+    protections = [loss for loss in outcome.losses if loss.kind in PROTECTIONS and loss not in restored]
+    return protections + [loss for loss in outcome.side_effects if loss.kind not in ("Rows", *PROTECTIONS)]
+
+
 def _disproved_losses(name: str, outcome: AppliedMigration, plan: Plan, differences: Differences) -> list[str]:
     """Return the allowances for suspected losses that the comparison of the values has not confirmed."""
     suspected = {f"{name}:{loss.object_name}" for loss in outcome.losses}
@@ -166,17 +174,17 @@ def _disproved_losses(name: str, outcome: AppliedMigration, plan: Plan, differen
 def _with_final_losses(
     migration: RehearsedMigration, comparison: Comparison, cascaded: list[Loss], still_missing: Collection[Loss] | None
 ) -> RehearsedMigration:
-    """Add what CASCADE dropped, and leave out what was restored later. `still_missing` is None if that is unknown."""
+    """Add the side effects that were not restored later. `still_missing` is None if that is unknown."""
     losses = comparison.unrepaired(migration.losses)
     dropped = comparison.unrepaired(migration.dropped)
     reported = {loss.object_name for loss in migration.dropped}
     for loss in cascaded:
         is_restored = still_missing is not None and loss not in still_missing
-        if is_restored or loss.object_name in reported:
+        if is_restored and loss.kind not in ROW_FILTERS:
             continue
-        if loss.kind in _GUARD_DATA:
+        if loss.kind in PROTECTIONS:
             losses.append(loss)
-        else:
+        elif loss.object_name not in reported:
             dropped.append(loss)
     return replace(migration, losses=tuple(losses), dropped=tuple(dropped))
 
@@ -186,13 +194,16 @@ def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (
     if (failure := rehearsal.failure) is not None:
         advice = "Correct the migration or the data, and deploy again."
         if "in a read-only transaction" in failure.error or "has no handler" in failure.error:
-            advice = "A rehearsal may not change a foreign server. If the migration must, deploy it without one."
+            advice = "A rehearsal may not change a foreign server."
         raise Refused(
             f"Migration {failure.migration} failed in the rehearsal. {failure.error}. Only the copy was affected, and "
-            f"nothing was deployed. {advice}",
+            f"nothing was deployed.",
             reason=MigrationReason.REHEARSAL_FAILED,
+            next_step=NextStep(command=advice, resource=declare_extension(failure.error) or advice),
         )
     if refused := rehearsal.unallowed(allow_destructive, strict=strict):
         lost = "; ".join(f"{name} lost {loss.describe()}" for name, loss in refused)
-        advice = allow_advice(f"{name}:{loss.object_name}" for name, loss in refused)
-        raise Refused(f"In the rehearsal, {lost}. Nothing was deployed. {advice}", reason=MigrationReason.DESTRUCTIVE)
+        lost += restore_advice(loss for _, loss in refused)
+        step = allow_step(f"{name}:{loss.object_name}" for name, loss in refused)
+        message = f"In the rehearsal, {lost}. Nothing was deployed."
+        raise Refused(message, reason=MigrationReason.DESTRUCTIVE, next_step=step)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import PurePath
 from typing import Literal
 
-from matriarch.common.errors import Refused
+from matriarch.common.errors import NO_STEP, NextStep, Refused
 from matriarch.migrations.drivers.base import Database, Timeouts
 from matriarch.migrations.foreign_history import ForeignHistory, read_foreign_histories
 from matriarch.migrations.history import (
@@ -23,6 +23,7 @@ from matriarch.migrations.history import (
     now,
     with_corrections,
 )
+from matriarch.migrations.next_steps import ALLOW_MISSING
 from matriarch.migrations.plan import join_names, unrecorded
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.selection import select_files
@@ -144,9 +145,9 @@ async def adopt(
             if history.unmatched and not allow_missing:
                 raise Refused(
                     f"{history.table} records migrations that are not in the directory: {join_names(history.unmatched)}"
-                    ". Check the directory, or use --allow-missing, or allowMissing in a Migration, if their files "
-                    "were removed on purpose.",
+                    ". Check the directory.",
                     reason=MigrationReason.MISSING,
+                    next_step=ALLOW_MISSING,
                 )
         elif tables:
             history = ForeignHistory("", "", applied=_names_up_to(source, migration_name(source, up_to)))
@@ -174,7 +175,11 @@ def _choose(histories: Sequence[ForeignHistory], source: MigrationSource, table:
         problem = f"The database has no history table of a known tool named {table}."
     else:
         problem = "The database has no history table of a known tool."
-    raise _not_resolvable(f"{problem} Name it with --table, or name the last applied migration with --up-to.")
+    step = NextStep(
+        command="Name it with --table, or name the last applied migration with --up-to.",
+        resource="Name it with adopt/TABLE, or name the last applied migration with up-to/NAME.",
+    )
+    raise _not_resolvable(problem, step)
 
 
 def _plausible(histories: Sequence[ForeignHistory], source: MigrationSource) -> list[ForeignHistory]:
@@ -234,5 +239,6 @@ def _summarize(
     )
 
 
-def _not_resolvable(message: str) -> Refused:
-    return Refused(f"{message} `matriarch migrate status` lists the migrations.", reason=MigrationReason.NOT_RESOLVABLE)
+def _not_resolvable(message: str, step: NextStep = NO_STEP) -> Refused:
+    step += NextStep(command="`matriarch migrate status` lists the migrations.")
+    return Refused(message, reason=MigrationReason.NOT_RESOLVABLE, next_step=step)

@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 
 import asyncpg
 
-from matriarch.backup.postgresql.drill.isolation import confine_for_migration, unconfined_warnings
+from matriarch.backup.postgresql.drill.isolation import UNCONFINED, confine_for_migration, unconfined_warnings
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_folder, temporary_server
 from matriarch.backup.postgresql.drill.sort_order import rebuild_misordered_indexes
 from matriarch.backup.postgresql.drill.superuser import find_superuser
@@ -50,12 +50,12 @@ from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Server
 from matriarch.sql.sqlite.database import translate_errors
 
-# From version 17, the server fires no event triggers. A migration relies on those that keep partitions in line with
-# their table.
-_KEEP_PARTITION_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
-    IF to_regnamespace('{ROW_SECURITY_SCHEMA}') IS NOT NULL THEN
+# From version 17, the server fires no event triggers. This turns on those that keep partitions in line with their
+# table, on which a migration relies, and those that are created afterwards.
+ONLY_OWN_EVENT_TRIGGERS = f"""DO $$ DECLARE other name; BEGIN
+    IF current_setting('event_triggers', true) IS NOT NULL THEN
         FOR other IN SELECT evtname FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid
-                     WHERE pronamespace <> to_regnamespace('{ROW_SECURITY_SCHEMA}') LOOP
+                     WHERE pronamespace IS DISTINCT FROM to_regnamespace('{ROW_SECURITY_SCHEMA}') LOOP
             EXECUTE format('ALTER EVENT TRIGGER %I DISABLE', other);
         END LOOP;
         EXECUTE format('ALTER DATABASE %I SET event_triggers = on', current_database());
@@ -163,7 +163,8 @@ async def restored_copy(
         load = _load_logical if opened.body.physical is None else _load_physical
         database = await load(server, opened, request, options.database)
         async with server.server.session(database, name="matriarch rehearsal") as session:
-            tracker.warnings += await unconfined_warnings(session)
+            for warning in await unconfined_warnings(session):
+                tracker.warn(warning, UNCONFINED)
         yield await _prepare(server, database, options)
 
 
@@ -250,7 +251,9 @@ async def _prepare(server: TemporaryServer, database: str, options: CopyOptions)
     histories = [*HISTORY_TABLES.values(), *TOOL_HISTORIES]
     async with server.server.session(database, name="matriarch rehearsal") as session:
         await confine_for_migration(session, may_read=options.reads_foreign_servers)
-        await session.execute(f"{_KEEP_PARTITION_TRIGGERS}; {_LOAD_AGE}")
+        if await session.fetchval("SELECT to_regnamespace($1) IS NOT NULL", ROW_SECURITY_SCHEMA):
+            await session.execute(ONLY_OWN_EVENT_TRIGGERS)
+        await session.execute(_LOAD_AGE)
         role = await session.fetchval(_MIGRATING_ROLE, options.role, histories)
         await session.execute(
             "SET password_encryption = 'scram-sha-256';"

@@ -9,19 +9,20 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Literal
 
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.migration.advice import ROLLED_BACK
 from matriarch.migrations.allowances import Allowance
 from matriarch.migrations.drivers.base import Database, JudgesResult, Lock, StepError, StepResult
 from matriarch.migrations.guards.losses import Loss, side_effect_warning
-from matriarch.migrations.history import HistoryRow, new_row, now
+from matriarch.migrations.guards.protections import PROTECTIONS
+from matriarch.migrations.history import ROLLED_BACK, HistoryRow, new_row, now
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import MigrationFile
+from matriarch.migrations.statements import Statement, split_statements
 from matriarch.migrations.steps import StatementGroup, is_atomic, may_leave_transaction, plan_steps
 
 Outcome = Literal["RolledBack", "Partial", "Unknown"]
@@ -39,7 +40,7 @@ class AppliedMigration:
     atomic: bool = True
     lock: Lock | None = None  # the strongest, if locks were observed
     warnings: tuple[str, ...] = ()
-    side_effects: tuple[Loss, ...] = ()  # Each also has a warning.
+    side_effects: tuple[Loss, ...] = ()
     losses: tuple[Loss, ...] = ()  # those that it was allowed
 
 
@@ -62,6 +63,7 @@ async def apply_migration(
     *,
     allowance: Allowance,
     suspected: Sequence[str] = (),
+    later_files: Sequence[MigrationFile] = (),
     observe_locks: bool = False,
     separately: bool = False,
 ) -> AppliedMigration | Failure:
@@ -70,7 +72,13 @@ async def apply_migration(
     `suspected` has the allowances that its text would need. They count only if the file turns out not to be atomic.
     """
     retry = partial(
-        apply_migration, database, table=table, allowance=allowance, suspected=suspected, observe_locks=observe_locks
+        apply_migration,
+        database,
+        table=table,
+        allowance=allowance,
+        suspected=suspected,
+        later_files=later_files,
+        observe_locks=observe_locks,
     )
     row = new_row(file)
     started = time.monotonic()
@@ -89,8 +97,17 @@ async def apply_migration(
         message = f"{error} The migration was not started."
         return Failure(file.name, getattr(error, "reason", ""), "RolledBack", str(error), message, needs_resolve=False)
 
+    def statements_from(index: int) -> Iterator[Statement]:
+        for step in steps[index:]:
+            yield from step.statements
+
+    def later_statements() -> Iterator[Statement]:
+        for later in later_files:
+            yield from split_statements(later.sql, database.engine)
+
     async def run_step(index: int) -> StepResult:
-        step = replace(steps[index], allowance=allowance)
+        later = partial(statements_from, index + 1)
+        step = replace(steps[index], allowance=allowance, later=later, later_files=later_statements)
         make_row = partial(_row_before, row, steps, index + 1)
         try:
             return await database.run_step(step, table, make_row, observe_locks=observe_locks)
@@ -116,10 +133,11 @@ async def apply_migration(
                     return outcome
                 return replace(outcome, warnings=(_CASCADED, *outcome.warnings))
             failure = describe_failure(file.name, steps, index, error)
-            if failure.needs_resolve:
+            if failure.needs_resolve or not steps[0].transactional:
+                ended = replace(row, logs=failure.message, rolled_back_at=None if failure.needs_resolve else now())
                 with contextlib.suppress(MatriarchError):  # The row then stays as the last step left it.
                     await database.reset_session()
-                    await database.save_history(table, [replace(row, logs=failure.message)])
+                    await database.save_history(table, [ended])
             return failure
 
     strongest = max((result.lock for result in results if result.lock), key=Lock.strength, default=None)
@@ -129,9 +147,10 @@ async def apply_migration(
         effects = tuple(loss for loss in await database.read_side_effects() if loss not in earlier_effects)
     except MatriarchError as error:  # The migration is committed, so this must not fail it.
         warnings.append(f"What CASCADE dropped is unknown. {error}")
-    warnings += map(side_effect_warning, effects)
-    seconds = round(time.monotonic() - started, 3)
     losses = tuple(dict.fromkeys(loss for result in results for loss in result.losses))
+    # A protection that is missing without being a loss is created again by a later file.
+    warnings += [side_effect_warning(loss) for loss in effects if loss.kind not in PROTECTIONS or loss in losses]
+    seconds = round(time.monotonic() - started, 3)
     return AppliedMigration(
         name=file.name,
         seconds=seconds,
@@ -164,7 +183,7 @@ def describe_failure(name: str, steps: Sequence[StatementGroup], index: int, err
     elif error.uncertain:
         outcome = "Unknown"
         remains = f"{earlier}It is unknown whether the step at line {step.line} was applied."
-    elif not step.transactional:
+    elif error.has_run and not step.transactional:
         outcome = "Partial"
         remains = f"{earlier}The failed statement ran outside a transaction and may have left changes behind."
     elif index:

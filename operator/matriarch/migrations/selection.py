@@ -10,8 +10,17 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from matriarch.common.errors import NextStep
+from matriarch.decide.migration.advice import RESOLVE
 from matriarch.migrations.history import HistoryRow, written_before_0_4
 from matriarch.migrations.source import MigrationFile, MigrationSource
+
+_DECIDE = NextStep(
+    command="Use `matriarch migrate resolve` with --applied if the database contains it, or with --pending to let it "
+    "run.",
+    resource=f"Set the annotation {RESOLVE} to applied/NAME if the database contains it, or to pending/NAME to let it "
+    "run.",
+)
 
 
 def select_files(source: MigrationSource, rows: Sequence[HistoryRow]) -> MigrationSource:
@@ -27,10 +36,7 @@ def select_files(source: MigrationSource, rows: Sequence[HistoryRow]) -> Migrati
         if old_rows and file.unread_before_0_4:
             cause = "Matriarch before 0.4 skipped such files when it migrated this database"
         if cause and file.name not in recorded:
-            warnings.append(
-                f"{file.name} is not run, because {cause}. Use `matriarch migrate resolve` with --applied if the "
-                "database contains it, or with --pending to let it run."
-            )
+            warnings.append(source.advise(f"{file.name} is not run, because {cause}.", _DECIDE))
         elif file.name not in replaced:
             files.append(file)
         if file.has_down and file.name in ran_whole:

@@ -7,7 +7,7 @@ statement that cannot run in a transaction, or uses an enum value that it adds.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
 
@@ -45,6 +45,8 @@ class StatementGroup:
     foreign_keys: bool = True  # SQLite: False switches them off before BEGIN and checks them before COMMIT
     without_cascades: frozenset[int] = frozenset()  # SQLite: the statements after `PRAGMA foreign_keys = OFF`
     allowance: Allowance = ALLOW_NONE
+    later: Callable[[], Iterable[Statement]] = tuple  # returns those of the file's later steps
+    later_files: Callable[[], Iterable[Statement]] = tuple  # returns those of the deploy's later files
 
     @property
     def line(self) -> int:

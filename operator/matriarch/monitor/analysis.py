@@ -15,8 +15,9 @@ import sys
 import time
 from typing import Any, cast, get_args
 
+import msgspec
+
 from matriarch.common.cache import Cached
-from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.engine import open_engine
@@ -74,7 +75,7 @@ def run_analysis(settings: Settings, subject: str) -> None:
     """Do the child's work: write the outcome to standard output."""
     signal.alarm(TIMEOUT + 1)  # in case the monitor is killed meanwhile
     try:
-        output = json.dumps({"document": to_document(_analyze(settings, subject))}).encode()
+        output = json.dumps({"document": msgspec.to_builtins(_analyze(settings, subject))}).encode()
     except MatriarchError as error:
         output = _failure(error)
     except OSError as error:

@@ -13,6 +13,8 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+import msgspec
+
 log = logging.getLogger(__name__)
 
 MAX_CONNECTIONS = 64
@@ -39,7 +41,7 @@ class Response:
 
 
 def json_response(document: Any) -> Response:
-    return Response(json.dumps(document, separators=(",", ":")).encode())
+    return Response(json.dumps(document, separators=(",", ":"), default=msgspec.to_builtins).encode())
 
 
 def error_response(status: HTTPStatus, reason: str, message: str) -> Response:

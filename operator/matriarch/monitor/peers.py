@@ -7,7 +7,8 @@ import logging
 import time
 from urllib.parse import urlencode
 
-from matriarch.common.documents import from_document
+import msgspec
+
 from matriarch.insights.history import HistoryStore
 from matriarch.monitor.http import get_json
 from matriarch.monitor.settings import Settings
@@ -65,7 +66,7 @@ async def oldest_on_peers(settings: Settings, certificates: Certificates) -> Act
             async with asyncio.timeout(ACTIVITY_TIMEOUT):
                 port = settings.config.queries_port
                 document = await get_json(address, port, ACTIVITY_PATH, tls=certificates.client, server_name=peer)
-            activity = from_document(Activity, document)
+            activity = msgspec.convert(document, Activity)
         except (OSError, EOFError, ValueError) as error:
             cause = f"its monitor cannot be read: {str(error) or 'no response'}"
             skipped.append(SkippedCheck("queries", f"the sessions on {peer}", cause))

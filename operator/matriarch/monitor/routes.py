@@ -7,8 +7,9 @@ import hmac
 from http import HTTPStatus
 from pathlib import Path
 
+import msgspec
+
 from matriarch.common.cache import Cached
-from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.exposition import CONTENT_TYPE
 from matriarch.insights.history import RETENTION_SECONDS, HistoryStore
@@ -77,7 +78,7 @@ class Routes:
                 return json_response(await self.forecasts.document())
             if path in ("/v1/report", ACTIVITY_PATH, QUERIES_PATH):
                 document = await self._read_with_query_text(request)
-                return json_response(to_document(document if with_query_text else document.without_query_text()))
+                return json_response(document if with_query_text else document.without_query_text())
             if path.startswith(_INSPECT) and path.removeprefix(_INSPECT) in TOPICS:
                 return json_response(await self._analyses.document(path.removeprefix(_INSPECT)))
         except MatriarchError as error:
@@ -92,11 +93,11 @@ class Routes:
         if request.path == QUERIES_PATH:
             if (name := request.query.get("range", "1h")) not in QUERY_RANGES:
                 raise Refused(f"`range` must be one of {', '.join(QUERY_RANGES)}.", reason="BadRequest")
-            return from_document(QueryList, await self._analyses.document(f"queries-{name}"))
+            return msgspec.convert(await self._analyses.document(f"queries-{name}"), QueryList)
         document, peers = await asyncio.gather(self._analyses.document("report"), self._peers.get())
-        forecasts = [from_document(Finding, finding) for finding in await self.forecasts.findings()]
+        forecasts = [msgspec.convert(finding, Finding) for finding in await self.forecasts.findings()]
         findings = [*forecasts, *long_statements(peers.statements)]
-        return from_document(Report, document).with_findings(findings).with_skipped(peers.skipped)
+        return msgspec.convert(document, Report).with_findings(findings).with_skipped(peers.skipped)
 
     async def _read_history(self, text: str) -> Response:
         try:
@@ -106,7 +107,7 @@ class Routes:
         if not seconds > 0:
             return error_response(HTTPStatus.BAD_REQUEST, "BadRequest", "`seconds` must be a positive number.")
         async with self._reading_history:  # one at a time, to bound memory
-            return json_response(to_document(await self._engine.source.history(min(seconds, RETENTION_SECONDS))))
+            return json_response(await self._engine.source.history(min(seconds, RETENTION_SECONDS)))
 
     async def _render_metrics(self) -> bytes:
         metrics = await self._engine.collect()

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 import socket
 from pathlib import Path
 
-from matriarch.common.documents import from_document
+import msgspec
+
 from matriarch.common.volume_usage import VolumeMeter
 from matriarch.postgres.monitoring import CONFIG_FILE, MonitorConfig
 
@@ -40,4 +40,4 @@ class Settings:
     def _read(self) -> MonitorConfig:
         if self._file is None:
             return MonitorConfig(cluster="", namespace="", instance=socket.gethostname())
-        return from_document(MonitorConfig, json.loads(self._file.read_bytes()))
+        return msgspec.json.decode(self._file.read_bytes(), type=MonitorConfig)

@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 from matriarch.backup.postgresql.databases import format_names
-from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.errors import MatriarchError, NextStep, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.online_import import guard, identities, initial_copy, scope
@@ -35,6 +35,7 @@ from matriarch.online_import.model import (
     Router,
     SideName,
     Verification,
+    no_rollback,
 )
 from matriarch.online_import.replication import ReplicationLink, drop_slots, link_name, slot_usage
 from matriarch.online_import.roles import copy_roles, renamed_roles
@@ -140,15 +141,15 @@ class Importer:
             if state.phase != Phase.CUT_OVER:
                 self._require_same_exclusions(state)
                 findings = await check_replication(run.source, run.target, run.options, state)
-                obstacles = [str(finding) for finding in findings if finding.reason == NO_ROLLBACK]
+                obstacles = [finding for finding in findings if finding.reason == NO_ROLLBACK]
                 if obstacles and state.rollback and run.options.rollback:
-                    raise Refused(f"{obstacles[0]} To cut over anyway, pass --no-rollback.", reason=NO_ROLLBACK)
+                    raise no_rollback(obstacles[0])
                 outage = ["Writes stop until the database has been copied and compared."] if state.offline else []
                 await accept_definitions(run, self._confirm_definitions)
                 await copy_roles(run)
                 state.warnings += map(str, await compare_logins(run))
                 await run.save()
-                closing = " ".join(["The source will be closed.", guard.CLOSING, *outage, *obstacles])
+                closing = " ".join(["The source will be closed.", guard.CLOSING, *outage, *map(str, obstacles)])
                 self._confirm("\n".join([*state.warnings, closing]))
                 state.rollback = not obstacles
                 await switch(run)
@@ -219,13 +220,14 @@ class Importer:
             async with self._open_side("target") as target:
                 await target.lock()
                 if (state := await read_state(target)) and state.phase == Phase.COPYING:
-                    await write_state(target, replace(state, failure=str(error)))
+                    failure = error.describe(in_resource=self._options.in_resource)
+                    await write_state(target, replace(state, failure=failure))
 
     def _require_same_exclusions(self, state: State) -> None:
         requested = self._options.left_out
         if requested is not None and requested.arguments != state.left_out.arguments:
-            message = f"To change what is left out, cancel this import. It has {state.left_out or 'no exclusions'}"
-            raise Refused(message, reason=WRONG_PHASE)
+            step = NextStep(command=f"It has {state.left_out or 'no exclusions'}")
+            raise Refused("To change what is left out, cancel this import.", reason=WRONG_PHASE, next_step=step)
 
     async def _start(self, source: Side, target: Side, state: State | None) -> ImportStatus:
         if state and (state.live == "target" or state.phase == Phase.ROLLED_BACK):
@@ -296,7 +298,8 @@ class Importer:
         self._tracker.step("check")
         report = await check(run, earlier)
         if report.obstacles:
-            raise Refused(f"The import cannot start. {report.refusal}", reason=OBSTACLES)
+            refusal = report.refusal(in_resource=self._options.in_resource)
+            raise Refused(f"The import cannot start. {refusal}", reason=OBSTACLES)
         run.state.omissions = [str(finding) for finding in report.findings if finding.reason == "LeftOut"]
         self._tracker.warnings[:] = [str(finding) for finding in report.findings if finding.severity == "warning"]
         if consents := [str(finding) for finding in report.findings if finding.severity == "consent"]:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from enum import StrEnum
 from typing import Literal, Protocol
 
+from matriarch.common.errors import NextStep, Refused
 from matriarch.postgres.providers import LeftOut
 
 TargetKind = Literal["DatabaseCluster", "Database"]
@@ -54,6 +55,10 @@ class Options:
     target_kind: TargetKind | None = None  # The resource that declares the target. Advice then names its fields.
     timeout: float = 60.0  # Seconds to wait for a lock, an open transaction, or replication that makes no progress.
 
+    @property
+    def in_resource(self) -> bool:
+        return self.target_kind is not None
+
 
 class Router(Protocol):
     """Redirects the application's connections. Every method must be idempotent and have its own timeout."""
@@ -73,10 +78,31 @@ class Finding:
     severity: Literal["obstacle", "consent", "warning"]
     reason: str
     message: str
-    fix: str = ""
+    fix: str | NextStep = ""  # a text if it fits both the command and an Import
+
+    @property
+    def next_step(self) -> NextStep:
+        return NextStep(self.fix, self.fix) if isinstance(self.fix, str) else self.fix
+
+    def describe(self, *, in_resource: bool) -> str:
+        return self.next_step.after(self.message, in_resource=in_resource)
 
     def __str__(self) -> str:
-        return f"{self.message} {self.fix}".strip()
+        return self.describe(in_resource=False)
+
+
+def exclude_step(start: str, left_out: LeftOut) -> NextStep:
+    """Complete a sentence whose `start` ends with "add"."""
+    fields = [f"{', '.join(names)} to spec.exclude.{kind}" for kind, names in asdict(left_out).items() if names]
+    return NextStep(command=f"{start} {left_out}", resource=f"{start} {', and '.join(fields)}.")
+
+
+def no_rollback(obstacle: Finding) -> Refused:
+    step = NextStep(
+        command="To cut over anyway, pass --no-rollback.",
+        resource="To cut over without a way back, set spec.rollback.enabled to false.",
+    )
+    return Refused(obstacle.message, reason=NO_ROLLBACK, next_step=obstacle.next_step + step)
 
 
 def about(finding: Finding, objects: Sequence[object]) -> list[Finding]:
@@ -99,9 +125,9 @@ class CheckReport:
     def obstacles(self) -> list[Finding]:
         return [finding for finding in self.findings if finding.severity == "obstacle"]
 
-    @property
-    def refusal(self) -> str:
-        return " ".join(map(str, (*self.obstacles, *(f for f in self.findings if f.reason == "ProviderObjects"))))
+    def refusal(self, *, in_resource: bool) -> str:
+        proposals = [finding for finding in self.findings if finding.reason == "ProviderObjects"]
+        return " ".join(finding.describe(in_resource=in_resource) for finding in (*self.obstacles, *proposals))
 
 
 @dataclass(frozen=True, slots=True)

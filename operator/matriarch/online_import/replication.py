@@ -11,7 +11,7 @@ from contextlib import suppress
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.errors import NextStep, Refused, Unavailable
 from matriarch.online_import.catalog import relations
 from matriarch.online_import.credentials import with_credentials, without_secrets
 from matriarch.online_import.model import FAILED, SLOT_LOST, STALLED, SideName
@@ -33,14 +33,25 @@ OWNER_CANNOT_APPLY = """
 
 _SUBSCRIPTION = "SELECT DISTINCT subid FROM pg_stat_subscription WHERE subname = $1"
 
+COPY_AGAIN = NextStep(command="Run `start` to copy again.")
+_OTHER_ADDRESS = {
+    "source": NextStep(command="If it needs another address or login, give that URL with --from-peer."),
+    "target": NextStep(
+        command="If it needs another address or login, give that URL with --to-peer, or pass --no-rollback.",
+        resource="Set spec.rollback.host and port, or set spec.rollback.enabled to false.",
+    ),
+}
+
 
 def link_name(state: State, publisher: SideName) -> str:
     return f"import_{state.id}" + ("_back" if publisher == "target" else "")
 
 
 def slot_lost(publisher: SideName) -> Refused:
-    advice = "Run `start` to copy again." if publisher == "source" else "A rollback is no longer possible."
-    return Refused(f"The import's slot on the {publisher} is missing or has lost its WAL. {advice}", reason=SLOT_LOST)
+    cause = f"The import's slot on the {publisher} is missing or has lost its WAL."
+    if publisher == "source":
+        return Refused(cause, reason=SLOT_LOST, next_step=COPY_AGAIN)
+    return Refused(f"{cause} A rollback is no longer possible.", reason=SLOT_LOST)
 
 
 class ReplicationLink:
@@ -96,11 +107,11 @@ class ReplicationLink:
         except asyncpg.PostgresError as error:
             if session.is_closed():
                 raise
-            option = "--from-peer" if self.publisher.name == "source" else "--to-peer, or pass --no-rollback"
             raise Refused(
                 f"The {subscriber.name}'s server cannot subscribe to the {self.publisher.name}: "
-                f"{safe_error_text(error)}. If it needs another address or login, give that URL with {option}.",
+                f"{safe_error_text(error)}.",
                 reason=FAILED,
+                next_step=_OTHER_ADDRESS[self.publisher.name],
             ) from None
         self._run.state.connections[self.publisher.name] = without_secrets(settings)
         await self._run.save()

@@ -13,7 +13,7 @@ import asyncpg
 
 from matriarch.common.cancellation import together
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.errors import MatriarchError, NextStep, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.public_errors import STATES_WITH_VALUES
 from matriarch.online_import.model import BUSY, FAILED, OPEN_TRANSACTIONS, SideName
@@ -146,8 +146,9 @@ class Side:
         names = ", ".join(sorted({f"process {pid}" if pid else "a prepared transaction" for pid in pids}))
         return Refused(
             f"Transactions on the {self.name} stay open for too long ({names or 'see pg_stat_activity'}). End them or "
-            "let them finish, and run the command again.",
+            "let them finish.",
             reason=OPEN_TRANSACTIONS,
+            next_step=NextStep(command="Then run the command again."),
         )
 
 
@@ -201,7 +202,9 @@ def explain(error: Exception) -> MatriarchError:
     text = ": ".join((*getattr(error, "__notes__", ()), text))
     if is_transient(error):
         return Unavailable(
-            f"The import was interrupted: {text}. Run the command again.", reason=Reason.SOURCE_UNAVAILABLE
+            f"The import was interrupted: {text}.",
+            reason=Reason.SOURCE_UNAVAILABLE,
+            next_step=NextStep(command="Run the command again."),
         )
     hint = (getattr(error, "hint", None) or "") if state[:2] == "53" else ""
     reason = Reason.PERMISSION_DENIED if state == "42501" else FAILED

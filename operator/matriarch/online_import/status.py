@@ -20,7 +20,7 @@ from matriarch.online_import.model import (
     TableProgress,
     about,
 )
-from matriarch.online_import.replication import link_name, slot_lost, slot_usage
+from matriarch.online_import.replication import COPY_AGAIN, link_name, slot_lost, slot_usage
 from matriarch.online_import.side import LOCK_CLASS, Side
 from matriarch.online_import.state import ENDED, ImportRun
 from matriarch.online_import.verify import timeline
@@ -62,7 +62,8 @@ async def read_status(run: ImportRun) -> ImportStatus:
     if state.should_replicate:
         problems = await _missing_identities(run) + problems
     if state.should_replicate and slot is None:
-        problems.append(Finding("obstacle", SLOT_LOST, str(slot_lost(state.live))))
+        lost = slot_lost(state.live)
+        problems.append(Finding("obstacle", SLOT_LOST, lost.cause, lost.next_step))
     elif state.should_replicate and slot and not slot.active_pid:
         message = f"The {run.follower.name} is not receiving changes."
         problems.append(Finding("warning", STALLED, message, "If this lasts, see its server log and run `verify`."))
@@ -139,7 +140,7 @@ async def _changed_tables(run: ImportRun) -> list[Finding]:
     """Notice a migration by the names of tables and columns. Comparing the whole schema would wait for locks."""
     tables = await read_tables(run.live.session, _UNPUBLISHED, link_name(run.state, run.state.live))
     if added := [str(table) for table in tables if run.state.replicates(table)]:
-        fix = "Run `start` to copy again." if run.state.live == "source" else "They prevent a rollback."
+        fix = COPY_AGAIN if run.state.live == "source" else "They prevent a rollback."
         return [Finding("obstacle", DIFFERS, f"These tables are not replicated: {format_names(added)}.", fix)]
     source = await _columns(run.source)
     target = await _columns(run.target)

@@ -15,7 +15,7 @@ from matriarch.common.cancellation import together
 from matriarch.common.errors import Refused
 from matriarch.online_import import description, guard, identities, initial_copy, paused_tables, schema
 from matriarch.online_import.catalog import CONFIGURATION, IMPORTED_RELATION, READABLE, read_tables, relations
-from matriarch.online_import.model import STALLED, WRONG_PHASE, Phase
+from matriarch.online_import.model import DIFFERS, STALLED, WRONG_PHASE, Phase
 from matriarch.online_import.replication import ReplicationLink, create_slot
 from matriarch.online_import.settings import restore_login_defaults
 from matriarch.online_import.side import DRIVER_ERRORS, Side
@@ -205,6 +205,7 @@ async def _copy_sequences(run: ImportRun) -> None:
     readable_names = {sequence.identifier for sequence in readable}
     writable_names = {sequence.identifier for sequence in writable}
     if unwritable := sorted(readable_names - writable_names):
+        await _refuse_repeated_values(run, unwritable)
         run.state.warnings.append(f"The {new.name}'s login could not set these sequences: {', '.join(unwritable)}.")
     if unreadable := writable_names - readable_names:
         await _advance_past_rows(new, unreadable)
@@ -213,6 +214,27 @@ async def _copy_sequences(run: ImportRun) -> None:
     )
     # The update makes this a synchronous commit even without sequences, which also flushes the applied changes.
     await new.session.execute(f"{set_positions_sql(positions)}; UPDATE matriarch_import.state SET side = side")
+
+
+async def _refuse_repeated_values(run: ImportRun, unwritable: list[str]) -> None:
+    """Refuse if an application's sequence that cannot be set would give out used values again."""
+    new = run.follower
+    imported = await read_sequences(run.live.session, IMPORTED_RELATION)
+    used = await read_positions(run.live.session, [each for each in imported if each.identifier in unwritable])
+    readable = await read_sequences(new.session, f"{IMPORTED_RELATION} AND {READABLE}")
+    reached = {
+        sequence.identifier: position.progress(sequence.increment)
+        for sequence, position in (await read_positions(new.session, readable)).items()
+    }
+    for sequence, position in used.items():
+        name = sequence.identifier
+        if name not in reached or reached[name] < position.progress(sequence.increment):
+            raise Refused(
+                f"The {new.name}'s login cannot set the sequence {sequence.printed_name}, which would give out used "
+                f"values again. Grant {new.login} SELECT and UPDATE on it, on both sides. On the {new.name}, first run "
+                "SET default_transaction_read_only = off.",
+                reason=DIFFERS,
+            )
 
 
 async def _advance_past_rows(side: Side, sequences: set[str]) -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import msgspec
+
+from matriarch.common.records import SecretDocument
 
 ROUTE_KEY = "route.json"
 CLOSED_QUERY = """
@@ -13,16 +15,15 @@ SELECT EXISTS (
 """The import changes this setting in the same transaction that closes or opens a database."""
 
 
-@dataclass(frozen=True, slots=True)
-class Route:
+class Route(SecretDocument):
     database: str
     """The name under which clients reach the imported database in the pooler's own cluster."""
-    url: str = field(repr=False)
+    url: str
     """The other side."""
     ca: str
     owner: str
     """The application's login. If it has no password on the other side, it connects there as the URL's user."""
-    passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    passwords: dict[str, str] = msgspec.field(default_factory=dict)
     """The passwords on the other side, by role."""
 
 

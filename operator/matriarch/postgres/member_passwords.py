@@ -13,11 +13,6 @@ from matriarch.postgres.conninfo import pgpass_field
 
 FILE_NAME = "members.pgpass"
 FDW_LOGIN = "shard_access"
-HAS_PASSWORD_FILE = f"""
-SELECT size IS NOT NULL
-FROM pg_stat_file(regexp_replace(current_setting('ssl_key_file'), '[^/]*$', '{FILE_NAME}'), true)
-"""  # noqa: S608 - made of constants
-"""False for an image before 0.4, whose passwords must stay in the catalog."""
 
 
 def derived_password(superuser_password: str) -> str:

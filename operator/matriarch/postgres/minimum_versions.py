@@ -1,6 +1,6 @@
 """The oldest releases of PostgreSQL and its extensions that have all the security fixes known to this release. Pure.
 
-Image builds, `matriarch audit` and major upgrades warn about older ones. Only a published release refuses them.
+Image builds, `matriarch audit` and major upgrades warn about older ones. `make release` refuses them.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ MINIMUM_MINORS = {15: 20, 16: 14, 17: 12, 18: 7, 19: 0}
 MINIMUM_EXTENSIONS = {
     "pg_partman": Minimum("5.5.0", "CVE-2026-61781, and CVE-2026-61817 to CVE-2026-61822", needs_update=True),
     "pglogical": Minimum("2.4.8", "CVE-2026-50735 to CVE-2026-50738"),
-    "vector": Minimum("0.8.7", "buffer overflows in index builds"),
+    "vector": Minimum("0.8.7", "CVE-2026-3172, and other buffer overflows in index builds"),
 }
 
 

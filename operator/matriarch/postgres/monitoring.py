@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Literal
+
+import msgspec
+
+from matriarch.common.records import Document
 
 METRICS_PORT = 9187
 """Plain HTTP: metrics, and insights without query text."""
@@ -23,8 +26,7 @@ CONFIG_FILE = "/run/matriarch/monitor.json"
 """A `MonitorConfig`. The agent replaces the file whenever the content changes."""
 
 
-@dataclass(frozen=True, slots=True)
-class CustomQuery:
+class CustomQuery(Document):
     """A user's query. Each column that is not a label becomes the metric `<name>_<column>`."""
 
     name: str
@@ -34,15 +36,14 @@ class CustomQuery:
     type: Literal["gauge", "counter"] = "gauge"
 
 
-@dataclass(frozen=True, slots=True)
-class MonitorConfig:
+class MonitorConfig(Document):
     """What the monitor of one instance needs. The defaults are those of a database Pod."""
 
     cluster: str
     namespace: str
     instance: str
     database: str = "app"
-    peers: dict[str, str] = field(default_factory=dict)
+    peers: dict[str, str] = msgspec.field(default_factory=dict)
     """The other instances and their addresses."""
     queries: tuple[CustomQuery, ...] = ()
     socket_directory: str = "/run/matriarch/pg"

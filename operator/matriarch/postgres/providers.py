@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import shlex
-from dataclasses import astuple, dataclass
+from dataclasses import astuple
+
+from matriarch.common.records import Record
 
 PROVIDER_ROLE = re.compile(r"rds(_|\w*admin$)|cloudsql|alloydb|azure(_|su$)|neon_|cloud_admin$|supabase_|heroku_")
 PROVIDER_EXTENSION = re.compile(
@@ -12,8 +14,7 @@ PROVIDER_EXTENSION = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class LeftOut:
+class LeftOut(Record):
     schemas: tuple[str, ...] = ()
     tables: tuple[str, ...] = ()  # `schema.table`, or the name of a table in `public`
     extensions: tuple[str, ...] = ()

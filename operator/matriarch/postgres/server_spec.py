@@ -1,7 +1,8 @@
 """How a Job reaches PostgreSQL. The field names are keys in Job payloads: do not rename them."""
 
-from dataclasses import dataclass
 from typing import Literal
+
+from matriarch.common.records import Record
 
 TLS_FOLDER = "/etc/matriarch/tls"
 
@@ -9,8 +10,7 @@ Prefer = Literal["standby", "primary", "any", "primary-only"]
 """The preferred server role. `primary-only` is for tasks that need every acknowledged commit: a standby may lag."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ServerSpec:
+class ServerSpec(Record, kw_only=True):
     """How to connect to PostgreSQL.
 
     Hosts are tried in order. `prefer` ranks them by role, and only `primary-only` excludes any. A backup uses hosts

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from matriarch.common.errors import Refused
+from matriarch.common.records import Document
 from matriarch.reports.insights import QueryStats, SkippedCheck
 
 ACTIVITY_PATH = "/v1/activity"
@@ -19,8 +20,7 @@ QUERY_RANGES = {"15m": 900, "1h": 3600, "6h": 21_600, "24h": 86_400, "7d": 604_8
 STATEMENT_ID = re.compile(r"[0-9]{1,10}-[0-9a-f]{1,16}")
 
 
-@dataclass(frozen=True, slots=True)
-class RunningStatement:
+class RunningStatement(Document):
     """A session that runs a statement, is idle in a transaction, or blocks another session."""
 
     pid: int
@@ -52,8 +52,7 @@ class RunningStatement:
     """Whether `query` is only the beginning of the statement."""
 
 
-@dataclass(frozen=True, slots=True)
-class Activity:
+class Activity(Document):
     """What is running now, oldest first."""
 
     time: float
@@ -79,8 +78,7 @@ class Activity:
         return found
 
 
-@dataclass(frozen=True, slots=True)
-class Cancellation:
+class Cancellation(Document):
     """PostgreSQL has sent the cancel signal to the statement."""
 
     id: str
@@ -91,15 +89,13 @@ class Cancellation:
     message: str
 
 
-@dataclass(frozen=True, slots=True)
 class ListedQuery(QueryStats):
     """The statistics of a statement, with a short text that differs from the others in its list."""
 
     summary: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class QueryList:
+class QueryList(Document):
     """The statements that took the most time within a period."""
 
     time: float

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
-from dataclasses import dataclass
 
+from matriarch.common.records import Document
 from matriarch.reports.insights import Finding
 
 MAX_PER_KIND = 50
 
 
-@dataclass(frozen=True, slots=True)
-class Audit:
+class Audit(Document):
     findings: tuple[Finding, ...] = ()
     """Worst first."""
     not_checked: tuple[str, ...] = ()

@@ -1,13 +1,13 @@
 """The document in which forecasts travel: from a monitor to the controller, the REST API and the command line.
 
-A monitor serves it on its plain port at `FORECAST_PATH`. Read it with `documents.from_document(Forecasts, ...)`.
+A monitor serves it on its plain port at `FORECAST_PATH`.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Literal
 
+from matriarch.common.records import Document
 from matriarch.reports.insights import Finding
 
 FORECAST_PATH = "/v1/forecast"
@@ -15,8 +15,7 @@ FORECAST_PATH = "/v1/forecast"
 Resource = Literal["disk", "database-size", "connections", "transaction-ids", "sequence"]
 
 
-@dataclass(frozen=True, slots=True)
-class Estimate:
+class Estimate(Document):
     """A predicted value, and the bounds of its 90% interval."""
 
     value: float
@@ -24,8 +23,7 @@ class Estimate:
     upper: float
 
 
-@dataclass(frozen=True, slots=True)
-class Backtest:
+class Backtest(Document):
     """How well the chosen method predicted the next 24 hours from earlier parts of the same history."""
 
     runs: int
@@ -37,8 +35,7 @@ class Backtest:
     """The winner: `model`, `usual-day`, `usual-week`, `recent-level`, `usual-growth` or `recent-growth`."""
 
 
-@dataclass(frozen=True, slots=True)
-class Growth:
+class Growth(Document):
     """Growth that is going on now, and is not a daily routine."""
 
     per_second: float
@@ -47,8 +44,7 @@ class Growth:
     """When this rate reaches the limit, if it does within a day."""
 
 
-@dataclass(frozen=True, slots=True)
-class Curve:
+class Curve(Document):
     """Evenly spaced values for a chart. The first predicted value follows the last observed one."""
 
     start_time: float
@@ -59,8 +55,7 @@ class Curve:
     upper: tuple[float, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Forecast:
+class Forecast(Document):
     """The future use of one resource, in bytes, connections, transaction ID age or sequence values."""
 
     resource: Resource
@@ -84,8 +79,7 @@ class Forecast:
     database: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Anomaly:
+class Anomaly(Document):
     """A metric that has been far above its usual range for the last 15 minutes."""
 
     metric: Literal["latency", "errors"]
@@ -96,8 +90,7 @@ class Anomaly:
     threshold: float
 
 
-@dataclass(frozen=True, slots=True)
-class Forecasts:
+class Forecasts(Document):
     """A resource with too little history has a note instead of a forecast."""
 
     time: float

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Literal, TypeAlias
+
+from matriarch.common.records import Document
 
 Severity: TypeAlias = Literal["critical", "warning", "info"]
 Area: TypeAlias = Literal[
@@ -11,8 +12,7 @@ Area: TypeAlias = Literal[
 ]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Problem:
+class Problem(Document, kw_only=True):
     severity: Severity
     area: Area
     type: Annotated[str, "The type of the condition that reports it, such as `BackupHealthy`."]
@@ -21,8 +21,7 @@ class Problem:
     next_step: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Assessment:
+class Assessment(Document, kw_only=True):
     summary: Annotated[str, "How much would be lost now, and when a restore was last proved."]
     recoverable_until: Annotated[
         str | None, "A restore with today's settings and key returns every write before this RFC 3339 time."

@@ -7,8 +7,12 @@ query text get documents in which those fields are None.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Literal
+
+import msgspec
+
+from matriarch.common.records import Document
 
 Severity = Literal["info", "warning", "critical"]
 Topic = Literal["size", "connections", "tables", "indexes", "integrity"]
@@ -17,8 +21,7 @@ Basis = Literal["estimated", "unchecked"]
 Value = str | int | float | bool | None
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
+class Finding(Document):
     """Something that needs attention, with its evidence and a fix."""
 
     id: str
@@ -28,7 +31,7 @@ class Finding:
     """What it is about: a table, an index, a slot, a process or a query ID. With `id` it identifies the finding."""
     title: str
     fix: str
-    evidence: dict[str, Value] = field(default_factory=dict)
+    evidence: dict[str, Value] = msgspec.field(default_factory=dict)
     """Measured values. A key ends in its unit, such as `sizeBytes`, `meanMs` or `waitingSeconds`."""
     sql: str | None = None
     """A statement that applies the fix. It is shown, and never run."""
@@ -40,8 +43,7 @@ class Finding:
     """For index advice: `estimated` if the planner compared plans with and without the index, otherwise `unchecked`."""
 
 
-@dataclass(frozen=True, slots=True)
-class SkippedCheck:
+class SkippedCheck(Document):
     """A check that could not run, or ran only in part. Its area must not be shown as healthy."""
 
     area: CheckArea
@@ -61,8 +63,7 @@ def worst_first(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     return tuple(sorted(findings, key=lambda finding: ("critical", "warning", "info").index(finding.severity)))
 
 
-@dataclass(frozen=True, slots=True)
-class QueryStats:
+class QueryStats(Document):
     """One normalized statement within a report's window, summed over all instances."""
 
     id: str
@@ -78,8 +79,7 @@ class QueryStats:
     query: str | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class Report:
+class Report(Document):
     """The findings, worst first, and the statements that took the most time."""
 
     time: float
@@ -112,8 +112,7 @@ class Report:
         return replace(self, findings=findings, queries=queries, has_query_text=False)
 
 
-@dataclass(frozen=True, slots=True)
-class MetricPoint:
+class MetricPoint(Document):
     """The key metrics of one instance at one time. None means unknown, or not applicable to the engine."""
 
     time: float
@@ -136,16 +135,14 @@ class MetricPoint:
     connection_failures: int | None = None  # likewise
 
 
-@dataclass(frozen=True, slots=True)
-class History:
+class History(Document):
     """Key metrics of all instances, oldest first, with one point per instance and step."""
 
     step_seconds: float
     points: tuple[MetricPoint, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class Inspection:
+class Inspection(Document):
     """A table about one topic. Column names end in their unit, as in `Finding.evidence`."""
 
     topic: Topic

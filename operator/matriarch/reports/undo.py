@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 
 Outcome = Literal["Previewed", "Applied", "Conflicts", "AlreadyUndone"]
 """`Conflicts` means that conflicts stopped an apply. Only `Applied` has changed data."""
@@ -23,8 +22,7 @@ CONFLICT_KINDS = {
 }
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TableChanges:
+class TableChanges(Record, kw_only=True):
     """The numbers of rows that a transaction changed in one table."""
 
     table: str
@@ -39,8 +37,7 @@ class TableChanges:
         return {verb: rows for verb, rows in numbers.items() if rows}
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Removal:
+class Removal(Record, kw_only=True):
     kind: str  # dropped or truncated
     table: str  # empty for a whole database
     partition: str = ""
@@ -53,8 +50,7 @@ class Removal:
         return f"{verb} {self.partition or self.table or 'DATABASE'}"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ListedTransaction:
+class ListedTransaction(Record, kw_only=True):
     """One commit, or a run of similar ones. `id`, `committed` and `lsn` are those of its first commit."""
 
     id: int  # 64 bits, as pg_current_xact_id() returns it
@@ -80,8 +76,7 @@ class ListedTransaction:
         return descriptions
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class TransactionList:
+class TransactionList(Record, kw_only=True):
     transactions: tuple[ListedTransaction, ...]
     runs: tuple[ListedTransaction, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -108,21 +103,19 @@ class TransactionList:
         return entry.rows
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ConflictCount:
+class ConflictCount(Record, kw_only=True):
     table: str
     kind: str  # a key of CONFLICT_KINDS
     subject: str  # the names of the columns or of the constraint
     rows: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class UndoResult:
+class UndoResult(Record, kw_only=True):
     outcome: Outcome
     transaction: int  # 0 for a span
     committed: str = ""
-    until: str = field(default="", metadata=LEFT_OUT)  # the last commit of a span
-    lsn: str = field(default="", metadata=LEFT_OUT)  # the recovery target just before a span
+    until: str = ""  # the last commit of a span
+    lsn: str = ""  # the recovery target just before a span
     database: str = ""
     tables: tuple[TableChanges, ...] = ()
     reverted: int = 0  # rows that were reverted, or would be, in whole or in part
@@ -145,8 +138,7 @@ class UndoResult:
         return sum(conflict.rows for conflict in self.conflicts)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RowSample:
+class RowSample(Record, kw_only=True):
     """One row before the transaction, after it, and now. Each is None if the row is absent. Long values are cut."""
 
     table: str

@@ -18,7 +18,7 @@ from matriarch.repository import catalog, integrity, lineage, names, ownership, 
 from matriarch.repository.catalog import BackupFilter, Catalog, every_backup
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, StoredBackup, inspect_backups, read_inventory
+from matriarch.repository.inventory import DefectKind, Inventory, StoredBackup, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import BrokenManifest
 from matriarch.repository.spec import ClusterIdentity, Retention
@@ -38,12 +38,8 @@ class Expired:
     """Maps the name of each expired backup to the earliest time of its deletion."""
 
 
-def gather_facts(store: Store, store_catalog: Catalog, keys: Iterable[Kek], rules: Retention) -> list[BackupFact]:
-    """Collect the retention facts of each backup. `plan_retention` weighs a failed check apart from other defects."""
-    return _facts(store_catalog, inspect_backups(store, store_catalog, keys), rules)
-
-
 def _facts(store_catalog: Catalog, backups: Iterable[StoredBackup], rules: Retention) -> list[BackupFact]:
+    """`plan_retention` weighs a failed check apart from other defects."""
     parents = store_catalog.parents
     passing = restorable_backups({backup: backup not in rules.unrestorable for backup in parents}, parents)
     facts = []
@@ -69,18 +65,9 @@ def _facts(store_catalog: Catalog, backups: Iterable[StoredBackup], rules: Reten
     return facts
 
 
-def plan(
-    store: Store,
-    store_catalog: Catalog,
-    keys: Iterable[Kek],
-    rules: Retention,
-    now: datetime,
-    uid: str = "",
-    *,
-    among: BackupFilter = every_backup,
-) -> RetentionPlan:
-    backups = _select(store, inspect_backups(store, store_catalog, keys), among)
-    return _plan(store, store_catalog, _facts(store_catalog, backups, rules), rules, now, uid)
+def plan(store: Store, inventory: Inventory, rules: Retention, *, among: BackupFilter = every_backup) -> RetentionPlan:
+    facts = _facts(inventory.catalog, _select(store, inventory.backups, among), rules)
+    return _plan(store, inventory.catalog, facts, rules, store.now(), "")
 
 
 def _select(store: Store, backups: Iterable[StoredBackup], among: BackupFilter) -> list[StoredBackup]:
@@ -140,6 +127,7 @@ def retain(
     *,
     deleted: list[str] | None = None,
     among: BackupFilter = every_backup,
+    inventory: Inventory | None = None,
 ) -> Expired:
     """Mark expired backups, and delete up to MAX_DELETIONS of those whose grace period has passed.
 
@@ -152,7 +140,7 @@ def retain(
         ownership.check_owner(store, store.get(ownership.OWNER), system_identifier)
     if uid:
         sharing.write_note(store, uid)
-    inventory = read_inventory(store, keys)
+    inventory = inventory or read_inventory(store, keys)
     store_catalog = inventory.catalog
     # Use the store's clock. A wrong local clock could expire every backup at once.
     now = store.now()

@@ -65,7 +65,7 @@ async def recording_failure(store: Store, manifest: Manifest, depth: Depth) -> A
 
 def record_failure(store: Store, manifest: Manifest, depth: Depth, error: Corrupt) -> None:
     """Record the error if it is the backup's fault. A store that cannot be written causes only a warning."""
-    if not shows_bad_backup(depth, error.reason, str(error)):
+    if not shows_bad_backup(depth, error.reason, error.blame):
         return
     try:
         if store.size(manifest.key) is None:  # retention deleted the backup while it was being read

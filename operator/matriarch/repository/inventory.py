@@ -184,11 +184,6 @@ def read_inventory(store: Store, keys: Iterable[Kek]) -> Inventory:
     return Inventory(store_catalog, tuple(Inspector(store, store_catalog, keys).inspect_all(store_catalog, authentic)))
 
 
-def inspect_backups(store: Store, store_catalog: Catalog, keys: Iterable[Kek]) -> Iterator[StoredBackup]:
-    """Inspect every backup of a catalog that was already read, newest first."""
-    return Inspector(store, store_catalog, keys).inspect_all(store_catalog, {})
-
-
 def check_before_restore(
     store: Store, manifest: Manifest, *, is_latest: bool, among: BackupFilter = every_backup
 ) -> None:

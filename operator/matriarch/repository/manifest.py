@@ -17,10 +17,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Self
 
+import msgspec
 from isal import isal_zlib
 
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.emptied import RowCount
 from matriarch.repository import names
@@ -128,7 +128,7 @@ class FullManifest(Manifest):
         try:
             sha256 = hashlib.sha256(raw).hexdigest()
             parsed = cls(
-                decode(Body, body),
+                msgspec.convert(body, Body),
                 sha256,
                 raw,
                 next_xid=next_xid,
@@ -266,14 +266,15 @@ def write(
     Older releases reject a body with an unknown field as damaged, but ignore keys beside the body. Optional data
     therefore goes under `more`.
     """
+    text = canonical(msgspec.to_builtins(details))
     if dek is None:
-        filled = _with_details(body, encode(details))
+        filled = _with_details(body, json.loads(text))
     else:
         assert body.encryption is not None
-        packed = isal_zlib.compress(canonical(encode(details)), 1, wbits=31)
+        packed = isal_zlib.compress(text, 1, wbits=31)
         sealed = seal(dek, _details_context(body), "gzip", packed, body.encryption.slots)
         filled = _with_details(body, base64.b64encode(sealed).decode())
-    outer = _signed(dek, encode(filled))
+    outer = _signed(dek, msgspec.to_builtins(filled))
     bookkeeping_rows = details.bookkeeping_rows
     more = {
         "next_xid": next_xid,
@@ -319,7 +320,7 @@ def _mac(dek: Dek, body: Any) -> str:
 
 def _details(value: Any, name: str) -> Details:
     try:
-        return decode(Details, value)
+        return msgspec.convert(value, Details)
     except (ValueError, TypeError) as error:
         raise Corrupt(f"Cannot read the details of {name}: {error}.", reason=_CORRUPT) from None
 

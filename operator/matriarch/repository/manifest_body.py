@@ -6,12 +6,11 @@ The field names are part of the stored format; see docs/reference/backup-format.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, Literal
 
 from matriarch.common.bookkeeping_tables import is_bookkeeping
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record, always_written
 from matriarch.postgres.kept_schemas import is_kept_schema
 
 MAX_CLOCK_ERROR = timedelta(minutes=15)
@@ -20,8 +19,7 @@ OMITS_SCHEMAS = "It omits these schemas of other roles"
 """Part of a warning. Without the key, nothing else shows that a backup is partial, so the text must not change."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Table:
+class Table(Record, kw_only=True):
     """A dumped table. `hash` is an order-independent digest of its rows.
 
     With `columns`, it covers the COPY text lines in that column order (`logical/row_checksum.py` of the PostgreSQL
@@ -35,8 +33,7 @@ class Table:
     columns: tuple[str, ...] | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Sequence:
+class Sequence(Record, kw_only=True):
     """A sequence can advance during the dump, so the restored value lies between the readings `first` and `last`."""
 
     schema: str
@@ -48,18 +45,16 @@ class Sequence:
     last_called: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LargeObjects:
+class LargeObjects(Record, kw_only=True, omit_defaults=True):
     count: int
     hash: str | None  # over (oid, content); None if the role may not read them
-    piece: int | None = field(default=None, metadata=LEFT_OUT)
+    piece: int | None = None
     """Piece size in bytes, set if an object was too large to read whole. The hash then covers (oid, offset,
     content).
     """
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Setting:
+class Setting(Record, kw_only=True):
     """ALTER DATABASE … SET, for all roles or for one."""
 
     role: str | None
@@ -67,15 +62,13 @@ class Setting:
     value: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Grant:
+class Grant(Record, kw_only=True):
     grantee: str | None  # None: PUBLIC
     privilege: str
     grantable: bool
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Properties:
+class Properties(Record, kw_only=True, omit_defaults=True):
     """Input for CREATE DATABASE and ALTER DATABASE, which pg_dump omits from a single-database dump."""
 
     owner: str
@@ -89,11 +82,10 @@ class Properties:
     comment: str | None
     grants: tuple[Grant, ...] | None  # None: the defaults
     settings: tuple[Setting, ...]
-    template: bool = field(default=False, metadata=LEFT_OUT)
+    template: bool = False
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Section:
+class Section(Record, kw_only=True):
     """A range of the SQL text. psql runs all sections in order; a restore runs each separately."""
 
     kind: Literal["roles", "create", "database"]
@@ -102,8 +94,7 @@ class Section:
     size: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Database:
+class Database(Record, kw_only=True, omit_defaults=True):
     """One application database as of its own snapshot."""
 
     name: str
@@ -117,11 +108,10 @@ class Database:
     unlogged_skipped: tuple[str, ...]  # unlogged tables, whose rows a standby does not have
     extensions: tuple[str, ...]
     restricted: bool  # the dump is wrapped in \restrict (CVE-2025-8714)
-    omitted_schemas: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # other roles' unreadable schemas
+    omitted_schemas: tuple[str, ...] = ()  # other roles' unreadable schemas
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class DataObject:
+class DataObject(Record, kw_only=True):
     """A stored data object: for a physical backup, the map of its packs.
 
     Sizes are in bytes. The `text_` fields describe the uncompressed content.
@@ -138,8 +128,7 @@ class DataObject:
     chunk_log2: int | None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Part:
+class Part(Record, kw_only=True):
     """An additional object of a directory-format backup.
 
     A `rows` part holds some or all rows of a table as COPY output with `columns`. An `after` part is a pg_dump archive
@@ -154,21 +143,19 @@ class Part:
     columns: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SqliteTable:
+class SqliteTable(Record, kw_only=True):
     name: str
     rows: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Details:
+class Details(Record, kw_only=True, omit_defaults=True):
     """The part of a manifest that names the user's objects. It is encrypted if the backup is."""
 
     sections: tuple[Section, ...]
     databases: tuple[Database, ...]
     role_passwords: bool
-    parts: tuple[Part, ...] = field(default=(), metadata=LEFT_OUT)  # directory format only
-    sqlite_tables: tuple[SqliteTable, ...] = field(default=(), metadata=LEFT_OUT)
+    parts: tuple[Part, ...] = ()  # directory format only
+    sqlite_tables: tuple[SqliteTable, ...] = ()
 
     @property
     def application_tables(self) -> list[Table]:
@@ -190,15 +177,13 @@ class Details:
         return sum(t.rows for d in self.databases for t in d.tables) + sum(t.rows for t in self.sqlite_tables)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Encryption:
+class Encryption(Record, kw_only=True):
     suite: int
     dek: str
     slots: tuple[dict[str, str], ...]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Origin:
+class Origin(Record, kw_only=True):
     """The cluster and server that were backed up."""
 
     namespace: str | None
@@ -216,8 +201,7 @@ class Origin:
         return int(re.split(r"\D", self.server_version)[0])  # 17.6, or 19rc1
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Lineage:
+class Lineage(Record, kw_only=True):
     """The position in its chain of a backup that was requested as incremental.
 
     A release that does not know this field treats the manifest as damaged, and so never deletes its parent.
@@ -232,8 +216,7 @@ class Lineage:
     whole_size: int = 0  # bytes of all files, including inherited data
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Physical:
+class Physical(Record, kw_only=True, omit_defaults=True):
     """Summary of a physical backup. LSNs are in PostgreSQL's notation and sizes in bytes."""
 
     start_lsn: str
@@ -249,11 +232,10 @@ class Physical:
     pages_checked: int
     bad_pages: int
     zstd_level: int
-    lineage: Lineage | None = field(default=None, metadata=LEFT_OUT)  # None if a full backup was requested
+    lineage: Lineage | None = None  # None if a full backup was requested
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Directory:
+class Directory(Record, kw_only=True):
     """Totals of a directory-format backup's additional objects, which are in the same folder as its SQL."""
 
     parts: int
@@ -262,16 +244,14 @@ class Directory:
     jobs: int  # parallel sessions of the backup, and the default for its restore
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SqliteFile:
+class SqliteFile(Record, kw_only=True):
     """Marks a backup whose object is a SQLite database file. Its kind is `logical`."""
 
     path: str  # absolute, where the database was when it was backed up
     checked: bool  # False if PRAGMA quick_check could not run without the application's functions or collations
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Body:
+class Body(Record, kw_only=True, omit_defaults=True):
     """The signed part of a manifest. `previous` is the SHA-256 of the preceding manifest and reveals a rollback."""
 
     format: int
@@ -294,9 +274,9 @@ class Body:
     rows: int
     warnings: tuple[str, ...]
     details: Any  # canonical JSON, gzipped, encrypted and in base64; plain JSON if unencrypted
-    physical: Physical | None = None
-    directory: Directory | None = field(default=None, metadata=LEFT_OUT)  # directory format only
-    sqlite: SqliteFile | None = field(default=None, metadata=LEFT_OUT)
+    physical: Physical | None = always_written(default=None)
+    directory: Directory | None = None  # directory format only
+    sqlite: SqliteFile | None = None
 
     @property
     def beside(self) -> tuple[int, int] | None:

@@ -5,9 +5,7 @@ These classes are part of a Job's payload (`jobs/spec.py`), so their field names
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 from matriarch.common.store_kinds import (
     STORE_FOLDER,
     AzureStore,
@@ -35,8 +33,7 @@ __all__ = [
 ]
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterIdentity:
+class ClusterIdentity(Record, kw_only=True):
     """The cluster that owns the backups.
 
     The controller may not know `system_identifier`; the engine reads it from the server.
@@ -48,8 +45,7 @@ class ClusterIdentity:
     system_identifier: str | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class KnownManifest:
+class KnownManifest(Record, kw_only=True):
     """A manifest that was seen in a store earlier."""
 
     id: str
@@ -57,8 +53,7 @@ class KnownManifest:
     sequence: int = 0  # 0 if unknown
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ExpectedStore:
+class ExpectedStore(Record, kw_only=True):
     """What a store should contain according to the statuses. See `decide.backup.integrity`."""
 
     head: KnownManifest | None = None
@@ -67,8 +62,7 @@ class ExpectedStore:
     accepted: int = 0
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Retention:
+class Retention(Record, kw_only=True):
     """Retention rules; see `decide.backup.retention`.
 
     A rule that is None keeps nothing. The newest good backup is always kept.
@@ -81,13 +75,19 @@ class Retention:
     monthly: int | None = None
     yearly: int | None = None
     schedule: str | None = None  # apply only to this schedule's backups; None means all in the store
-    store_days: int | None = field(default=None, metadata=LEFT_OUT)  # maximum age of the backups without a schedule
-    schedules: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # with store_days: the schedules that exist
+    store_days: int | None = None  # maximum age of the backups without a schedule
+    schedules: tuple[str, ...] = ()  # with store_days: the schedules that exist
     pinned: tuple[str, ...] = ()  # backup IDs or Backup names that are always kept
     verified: tuple[str, ...] = ()  # IDs of backups that a restore has verified
-    unrestorable: tuple[str, ...] = field(default=(), metadata=LEFT_OUT)  # IDs of backups that failed to restore
+    unrestorable: tuple[str, ...] = ()  # IDs of backups that failed to restore
     window_days: int | None = None  # recovery window of this store's WAL archive; its base backup is kept
     expected: ExpectedStore | None = None  # nothing is deleted while any of this is missing
     grace_hours: int = 0  # delay between marking a backup as expired and deleting it
     dry_run: bool = False  # only report what would be deleted
-    asked: str | None = field(default=None, metadata=LEFT_OUT)  # time of the request by the operator's clock; RFC 3339
+    asked: str | None = None  # time of the request by the operator's clock; RFC 3339
+
+    @property
+    def has_rule(self) -> bool:
+        return any(
+            rule is not None for rule in (self.days, self.count, self.daily, self.weekly, self.monthly, self.yearly)
+        )

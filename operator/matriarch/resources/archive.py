@@ -15,7 +15,6 @@ from matriarch.resources.store_secrets import (
     identity_labels,
     key_files,
     projected_volume,
-    without_alternatives,
 )
 
 STORE_PATH = "/etc/matriarch/archive-store"
@@ -52,7 +51,7 @@ def document(blueprint: Blueprint) -> Object | None:
         "keys": [KEY_FILE] if blueprint.defaults.backup_keys[desired.name] is not None else [],
         "max_rate": desired.max_rate,
     }
-    if desired.conditional_writes_optional:  # An older agent ignores this, and its archiver refuses the store.
+    if desired.conditional_writes_optional:
         section["conditional_writes_optional"] = True
     return section
 
@@ -126,10 +125,8 @@ def volumes(blueprint: Blueprint) -> list[Object]:
 
 def is_mounted(blueprint: Blueprint, pod: Object) -> bool:
     """Return whether an existing Pod has the Secrets with which the cluster archives now."""
-    mounted = {
-        volume["name"]: without_alternatives(volume).get("projected") for volume in pod["spec"].get("volumes") or ()
-    }
-    desired = [without_alternatives(volume) for volume in volumes(blueprint) if volume["name"].startswith("archive-")]
+    mounted = {volume["name"]: volume.get("projected") for volume in pod["spec"].get("volumes") or ()}
+    desired = [volume for volume in volumes(blueprint) if volume["name"].startswith("archive-")]
     return all(mounted.get(volume["name"]) == volume["projected"] for volume in desired)
 
 

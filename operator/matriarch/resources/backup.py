@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from matriarch.decide.backup.record import SCHEDULE_LABEL
 from matriarch.decide.objects import without_none
 from matriarch.resources.blueprint import Object
 from matriarch.resources.names import BACKUP_OF_LABEL
 
-SCHEDULE_LABEL = "matriarch.dev/schedule"
 SCHEDULED_FOR = "matriarch.dev/scheduled-for"
 RESTORE = "matriarch.dev/restore"
 """The annotation on a safety Backup that holds the name of its Restore."""

@@ -26,7 +26,6 @@ class Blueprint:
     """The operator's own image, even if the cluster runs a custom one."""
     preload: Preload = field(default_factory=Preload)
     """What the extensions in the cluster's databases need."""
-    pooler_resets_sessions: bool = False
     temporary_instance: str = ""
     """The last of `instances`, if it exists only while volumes are replaced."""
 

@@ -14,7 +14,7 @@ from matriarch.resources.store_secrets import SecretFiles
 
 CONTAINER = "litestream"
 RUN_PATH = "/run/litestream"
-"""An emptyDir with the program and the sidecar's state. `jobs/litestream.py` defines the same path for the Pod."""
+"""An emptyDir with the program and the sidecar's state. `jobs/shipping_spec.py` defines the same path for the Pod."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -46,7 +46,7 @@ ROLE_LABEL = "matriarch.dev/role"
 SYNC = "matriarch.dev/sync"
 TAKEOVER = "matriarch.dev/forced-takeover"
 AWAITS_DATA = "matriarch.dev/awaits-data"
-"""Annotation on a Lease: `true` until the logical restore of `spec.bootstrap.fromStore` is complete."""
+"""Annotation on a Lease: `true` until the logical Restore of a new cluster has loaded the data."""
 FILLED_BY = "matriarch.dev/filled-by"
 """Annotation on a DatabaseCluster whose initial data comes from a Restore, as `<name>/<uid>` of that Restore. It takes
 effect when the Lease is created.

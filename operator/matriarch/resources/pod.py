@@ -17,7 +17,6 @@ from matriarch.resources.blueprint import Blueprint, Object
 from matriarch.resources.containers import container_security, customize_instance, pod_security, secret_volume
 from matriarch.resources.metadata import with_metadata
 from matriarch.resources.placement import anti_affinity, placement, with_pod_affinity
-from matriarch.resources.store_secrets import without_alternatives
 
 CONTAINER = "postgres"
 # Seconds. This covers a switchover and the shutdown after a failed one, or a single instance's final checkpoint.
@@ -70,9 +69,7 @@ def pod_hash(blueprint: Blueprint, instance: str) -> str:
 
     Those are included because cloud providers read them only when a Pod is created.
     """
-    spec = _spec(blueprint, instance)
-    spec["volumes"] = [without_alternatives(volume) for volume in spec["volumes"]]
-    text = json.dumps(spec, sort_keys=True)
+    text = json.dumps(_spec(blueprint, instance), sort_keys=True)
     if given := blueprint.cluster.spec.service_account_annotations:
         text += json.dumps(given, sort_keys=True)
     text += "".join(archive.pod_labels(blueprint))

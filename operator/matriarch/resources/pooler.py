@@ -13,7 +13,6 @@ import json
 
 from matriarch.api.cluster.defaults import PoolerDefaults
 from matriarch.common.digests import short_digest
-from matriarch.decide.security.pooler import RESETS_SESSIONS
 from matriarch.postgres.config.pgbouncer import Pool, render
 from matriarch.postgres.config.pgbouncer_parameters import READ_AT_START, client_tls
 from matriarch.postgres.import_route import route_secret
@@ -65,7 +64,7 @@ def settings(b: Blueprint, defaults: PoolerDefaults, suffix: str) -> str:
         connect=defaults.connect_timeout_milliseconds,
         idle=defaults.idle_timeout_milliseconds,
         lifetime=defaults.lifetime_milliseconds,
-        reset=b.pooler_resets_sessions,
+        reset=defaults.reset_sessions,
         read_only=suffix == "ro",
         parameters=defaults.parameters,
         client_tls=client_tls(b.defaults.parameters),
@@ -143,10 +142,6 @@ def _budget(blueprint: Blueprint, suffix: str) -> Object:
 
 def _deployment(blueprint: Blueprint, defaults: PoolerDefaults, suffix: str) -> Object:
     selector = names.pooler_selector(blueprint.name, suffix)
-    # Nothing shows when the kubelet updates the ConfigMap, so this setting replaces the Pods.
-    reset = (
-        {RESETS_SESSIONS: "true"} if blueprint.pooler_resets_sessions and defaults.pool_mode == "transaction" else {}
-    )
     at_start = {
         f"matriarch.dev/{name}": defaults.parameters[name] for name in READ_AT_START if name in defaults.parameters
     }
@@ -164,7 +159,7 @@ def _deployment(blueprint: Blueprint, defaults: PoolerDefaults, suffix: str) -> 
                     **selector,
                     **names.NO_MESH,
                 },
-                "annotations": {**names.NO_MESH_ANNOTATIONS, **reset, **at_start},
+                "annotations": {**names.NO_MESH_ANNOTATIONS, **at_start},
             },
             "spec": _pod(blueprint, defaults, suffix),
         },

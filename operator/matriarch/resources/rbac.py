@@ -61,14 +61,15 @@ def policy_rule(group: str, resource: str, verbs: list[str], only: list[str] | N
     return rule
 
 
-def _granted(blueprint: Blueprint, name: str, rules: list[Object]) -> list[Object]:
+def service_account(blueprint: Blueprint, name: str) -> Object:
     account = blueprint.metadata(name)
     if given := blueprint.cluster.spec.service_account_annotations:
         account["annotations"] = {**given, names.GIVEN: " ".join(sorted(given))}
-    return [
-        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": account},
-        *bound_role(blueprint.metadata(name), name, rules),
-    ]
+    return {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": account}
+
+
+def _granted(blueprint: Blueprint, name: str, rules: list[Object]) -> list[Object]:
+    return [service_account(blueprint, name), *bound_role(blueprint.metadata(name), name, rules)]
 
 
 def bound_role(metadata: Object, account: str, rules: list[Object]) -> list[Object]:

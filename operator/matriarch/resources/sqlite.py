@@ -17,6 +17,7 @@ MOUNT_PATH = "/var/lib/matriarch"
 DATABASE_PATH = f"{MOUNT_PATH}/sqlite/app.db"
 """The file is in a subdirectory, because the owner and mode of a volume's root depend on the storage driver."""
 DATABASE_URL = f"file:{DATABASE_PATH}"
+SECRET_VALUES = {"DATABASE_URL": DATABASE_URL, "uri": DATABASE_URL, "path": DATABASE_PATH}
 VOLUME_LABEL = "matriarch.dev/sqlite"
 """Label on every Pod that mounts the volume, including the application's. The value is the cluster's name."""
 

@@ -23,7 +23,7 @@ from matriarch.resources.store_secrets import projected_volume
 CONTAINER = "sqlite"
 PAGES_CONTAINER = "shipping"
 PAGES_RUN_PATH = "/run/shipping"
-"""An emptyDir with that container's state. `jobs/litestream.py` defines the same path for the Pod."""
+"""An emptyDir with that container's state. `jobs/shipping_spec.py` defines the same path for the Pod."""
 IDENTIFIER = "matriarch.dev/system-identifier"
 """Annotation on the PVC. It names the folder of the backups, so a cluster that adopts the volume continues there."""
 _REQUESTS = {"cpu": "10m", "memory": "64Mi"}
@@ -58,8 +58,7 @@ def app_secret(blueprint: Blueprint) -> Object:
     """Build the Secret with `DATABASE_URL`. Like the volume, it outlives the DatabaseCluster."""
     metadata = blueprint.metadata(names.app_secret(blueprint.name), owned=False)
     metadata["labels"] |= _NAME_LABEL
-    values = {"DATABASE_URL": sqlite.DATABASE_URL, "uri": sqlite.DATABASE_URL, "path": sqlite.DATABASE_PATH}
-    data = secret_data(values)
+    data = secret_data(sqlite.SECRET_VALUES)
     manifest = {"apiVersion": "v1", "kind": "Secret", "type": "Opaque", "metadata": metadata, "data": data}
     return with_metadata(blueprint.cluster, manifest)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
@@ -82,18 +81,6 @@ def secrets_in(volume: dict[str, Any]) -> tuple[SecretFiles, ...]:
         )
         for secret in (source["secret"] for source in volume["projected"]["sources"])
     )
-
-
-def without_alternatives(volume: dict[str, Any]) -> dict[str, Any]:
-    """Return the volume without the keys' other spellings.
-
-    A Pod that lacks only those is up to date. Its image is from before 0.6, and could not read them.
-    """
-    volume = copy.deepcopy(volume)
-    for source in volume.get("projected", {}).get("sources", ()):
-        if items := source.get("secret", {}).get("items"):
-            source["secret"]["items"] = [item for item in items if not item["path"].endswith(ALTERNATIVE)]
-    return volume
 
 
 def key_files(key: EncryptionKeyRef, earlier: Iterable[EncryptionKeyRef] = ()) -> tuple[SecretFiles, ...]:

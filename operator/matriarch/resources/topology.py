@@ -48,7 +48,7 @@ def member(
     spec |= {"superuserAccess": True, "tls": {"secretName": server_tls(b.name, name)}}
     replication = {k: v for k, v in parent_spec["replication"].items() if k not in ("mode", "multiPrimary", "sharded")}
     metadata = [entry for entry in parent_spec.get("metadata") or () if not entry.keys() & {"service", "secret"}]
-    if "backup" in spec and not spec["backup"].get("encryption"):  # one generated key, instead of one for each member
+    if "backup" in spec and not spec["backup"].get("encryption"):  # a member uses its parent's key
         spec["backup"] = {**spec["backup"], "encryption": {"keySecret": {"name": f"{b.name}-backup-key"}}}
     optional = {"replication": replication, "metadata": metadata, "parameters": dict(parameters)}
     spec |= {key: value for key, value in optional.items() if value}

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import signal
 import sys
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 from aiohttp import web
 
-from matriarch.common.documents import from_document, to_document
 from matriarch.common.logs import configure_logging
 from matriarch.search.config import Config
 from matriarch.search.worker import Worker
@@ -20,7 +19,7 @@ from matriarch.search.worker import Worker
 
 async def serve(worker: Worker, address: str, port: int) -> None:
     async def status(_: web.Request) -> web.Response:
-        return web.json_response(to_document(worker.report))
+        return web.json_response(msgspec.to_builtins(worker.report))
 
     application = web.Application()
     application.router.add_get("/status", status)
@@ -39,7 +38,7 @@ async def serve(worker: Worker, address: str, port: int) -> None:
 def main() -> None:
     configure_logging()
     folder, address, port = sys.argv[1:]
-    config = from_document(Config, json.loads(Path(folder, "postgres", "config.json").read_text()))
+    config = msgspec.json.decode(Path(folder, "postgres", "config.json").read_text(), type=Config)
     asyncio.run(serve(Worker(config, Path(folder)), address, int(port)))
 
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from typing import Any
 
+import msgspec
+
 from matriarch.common.digests import short_digest
+from matriarch.common.records import Document, MutableDocument
 from matriarch.postgres.conninfo import SEARCH_SLOT_PREFIX
 
 STREAMING = "Streaming"
@@ -14,8 +16,7 @@ STARTING = "Starting"
 DELETED = "IndexDeleted"
 
 
-@dataclass(frozen=True, slots=True)
-class Source:
+class Source(Document):
     """The table of one SearchIndex, and the names of its objects in PostgreSQL."""
 
     resource: str  # namespace/name
@@ -36,18 +37,16 @@ class Source:
         return f"{self.slot}_read"
 
 
-@dataclass(frozen=True, slots=True)
-class Config:
+class Config(Document):
     source: Source
     host: str
     url: str
     index: str
-    index_definition: dict[str, Any] = field(default_factory=dict)  # mappings and settings
+    index_definition: dict[str, Any] = msgspec.field(default_factory=dict)  # mappings and settings
     port: int = 5432
 
 
-@dataclass(slots=True)
-class Report:
+class Report(MutableDocument):
     """The worker's state. It ends up in the status, so it never has row content or credentials."""
 
     reason: str = STARTING

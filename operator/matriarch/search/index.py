@@ -11,11 +11,12 @@ import json
 import logging
 import time
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
 from typing import Any
 
-from matriarch.common.documents import from_document, to_document
+import msgspec
+
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.records import MutableDocument
 from matriarch.search.config import Config
 from matriarch.search.mappings import Fields, Json, lossy_fields, mapped_types, missing_mappings
 from matriarch.search.rejections import Rejection, classify
@@ -33,8 +34,7 @@ _SESSION_BITS = 30  # a version is the session's number, followed by a counter o
 log = logging.getLogger(__name__)
 
 
-@dataclass(slots=True)
-class State:
+class State(MutableDocument):
     """Stored in the index: do not rename the fields."""
 
     owner: str
@@ -106,7 +106,7 @@ class Index:
                 return
 
     async def save(self) -> None:
-        body = {"_meta": {"matriarch": to_document(self.state)}}
+        body = {"_meta": {"matriarch": msgspec.to_builtins(self.state)}}
         await self._target.request("PUT", f"/{self._alias}/_mapping", body)
 
     async def is_claimed(self) -> bool:
@@ -221,7 +221,7 @@ class Index:
         self._mappings, spec = response[self._config.index]["mappings"], self._config.index_definition
         self.lossy = lossy_fields(self._fields, self._mappings, spec.get("mappings", {}), self.state.predefined)
         stored = self._mappings.get("_meta", {}).get("matriarch")
-        return True, stored and from_document(State, stored)
+        return True, stored and msgspec.convert(stored, State)
 
     def _index_taken_error(self, cause: str) -> Refused:
         return Refused(f"Index {self._config.index} {cause}. Choose another target.index.", reason="IndexTaken")

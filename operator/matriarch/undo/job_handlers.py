@@ -6,11 +6,11 @@ import json
 from collections.abc import Sequence
 
 import asyncpg
+import msgspec
 
 from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.tables.job_handlers import live_server
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.jsonclass import encode
 from matriarch.common.reasons import Reason
 from matriarch.jobs.live_spec import REPORT_PORT, UndoReport, UndoTask
 from matriarch.jobs.report_server import report_server
@@ -42,7 +42,7 @@ async def _run_and_report(job: Job, task: UndoTask) -> Result:
     else:
         async with report_server(task.report_token_sha256, REPORT_PORT) as deliver:
             report = await _run(job, task, samples=task.limit)
-            await deliver(json.dumps(encode(report)))
+            await deliver(json.dumps(msgspec.to_builtins(report)))
     if report.result is not None:
         return _undo_result(report.result)
     assert report.listing is not None

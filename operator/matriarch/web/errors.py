@@ -6,9 +6,9 @@ import json
 from collections.abc import Mapping
 from functools import partial
 
+import msgspec
 from aiohttp import web
 
-from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.errors import ApiError, WebhookUnavailable
 
@@ -24,7 +24,7 @@ _REASONS = {
 }
 _STATUS = {reason: status for status, reasons in _REASONS.items() for reason in reasons}
 """The HTTP status for each reason of a Refused error. The default is 400."""
-_dumps = partial(json.dumps, default=to_document)
+_dumps = partial(json.dumps, default=msgspec.to_builtins)
 
 
 class Unauthorized(MatriarchError):  # noqa: N818 - named after the outcome

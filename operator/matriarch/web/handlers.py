@@ -8,7 +8,6 @@ from typing import Any
 
 from aiohttp import web
 
-from matriarch.common.documents import to_document
 from matriarch.web import health, requests, waiting
 from matriarch.web.backend import Backend, NodeAction, Selection
 from matriarch.web.errors import json_response
@@ -144,40 +143,40 @@ async def get_operation(backend: Backend, call: Call) -> web.Response:
 
 
 async def get_metrics(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.history(call.selection, call.parameters["seconds"])))
+    return json_response(await backend.history(call.selection, call.parameters["seconds"]))
 
 
 async def get_insights(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.report(call.selection)))
+    return json_response(await backend.report(call.selection))
 
 
 async def get_queries(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.queries(call.selection, call.parameters["range"])))
+    return json_response(await backend.queries(call.selection, call.parameters["range"]))
 
 
 async def get_activity(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.activity(call.selection)))
+    return json_response(await backend.activity(call.selection))
 
 
 async def cancel_statement(backend: Backend, call: Call) -> web.Response:
     fields = requests.parse_cancel_request(call.body, call.parameters)
-    return json_response(to_document(await backend.cancel(_selection(fields), fields["id"])))
+    return json_response(await backend.cancel(_selection(fields), fields["id"]))
 
 
 async def get_forecast(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.forecasts(call.selection)))
+    return json_response(await backend.forecasts(call.selection))
 
 
 async def get_inspection(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.inspect(call.selection, call.parameters["topic"])))
+    return json_response(await backend.inspect(call.selection, call.parameters["topic"]))
 
 
 async def get_maintenance(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.maintenance(call.selection)))
+    return json_response(await backend.maintenance(call.selection))
 
 
 async def get_audit(backend: Backend, call: Call) -> web.Response:
-    return json_response(to_document(await backend.audit(call.selection)))
+    return json_response(await backend.audit(call.selection))
 
 
 async def get_events(backend: Backend, call: Call) -> web.Response:

@@ -7,10 +7,14 @@ from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
 
-from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
+from matriarch.decide.backup.record import (
+    BackupRecord,
+    parse_backups,
+    verified_backup_ids,
+)
 from matriarch.decide.health.cluster import assess_cluster
+from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
-from matriarch.repository import records
 from matriarch.web import models
 from matriarch.web.health import BACKUP_TYPES, backup_faults
 from matriarch.web.routes import BACKUPS, RESTORES
@@ -34,7 +38,8 @@ def backup(
     obj: Object, *, proven: frozenset[str] = frozenset(), expiring: Mapping[str, models.Time] | None = None
 ) -> models.Backup:
     """Return the response for one Backup. `expiring` maps file names to the time when retention deletes them."""
-    status = records.status(obj)
+    record = BackupRecord.parse(obj)
+    status = record.status
     metadata = obj["metadata"]
     file = status.get("backupName")
     return {
@@ -43,7 +48,7 @@ def backup(
         "name": metadata["name"],
         "namespace": metadata["namespace"],
         "cluster": obj["spec"]["cluster"],
-        "method": obj["spec"].get("method") or "logical",
+        "method": record.method,
         "state": status.get("phase") or "Pending",
         "message": _message(obj),
         "created": metadata["creationTimestamp"],
@@ -53,10 +58,10 @@ def backup(
         "storedBytes": status.get("storedBytes"),
         "rows": status.get("rows"),
         "encrypted": status.get("encrypted"),
-        "verified": status.get("id") in proven and not is_unrestorable(obj),
+        "verified": record.id in proven and not record.is_unrestorable,
         "suspect": _condition(obj, "Suspect").get("status") == "True",
-        "defect": defect.message if (defect := backup_defect(obj)) else None,
-        "store": (status.get("store") or {}).get("name") or obj["spec"].get("store"),
+        "defect": record.defect.message if record.defect else None,
+        "store": record.store or obj["spec"].get("store"),
         "expires": (expiring or {}).get(file or ""),
         "progress": _progress(status),
         "watch": address(obj),
@@ -64,7 +69,7 @@ def backup(
 
 
 def restore(obj: Object) -> models.Restore:
-    status = records.status(obj)
+    status = status_of(obj)
     metadata = obj["metadata"]
     spec = obj["spec"]
     return {
@@ -92,10 +97,10 @@ def backups(
     """Return the list response with at most `most` backups, newest first. `total` counts all of them."""
     ordered = sorted(found, key=lambda b: (b["metadata"]["creationTimestamp"], b["metadata"]["name"]), reverse=True)
     schedules = tuple(schedules)
-    proven = records.verified_backup_ids(ordered, restores, schedules)
+    proven = verified_backup_ids(parse_backups(ordered), restores, schedules)
     expiring: dict[str, models.Time] = {}
     for schedule in schedules:
-        retention = records.status(schedule).get("retention") or {}
+        retention = status_of(schedule).get("retention") or {}
         for entry in retention.get("expiring") or ():
             expiring[entry["backup"]] = entry["after"]
     return {
@@ -106,13 +111,13 @@ def backups(
 
 def health(cluster: Object, schedules: Iterable[Object], now: datetime) -> models.Health:
     """Return the health response. `healthy` needs positive evidence, so it is false while the state is unknown."""
-    status = records.status(cluster)
+    status = status_of(cluster)
     backup_status = status.get("backup") or {}
     archive = status.get("walArchive")
     runs = [
-        (records.status(schedule)["nextRun"], schedule["metadata"]["name"])
+        (status_of(schedule)["nextRun"], schedule["metadata"]["name"])
         for schedule in schedules
-        if records.status(schedule).get("nextRun") and not schedule["spec"].get("suspend")
+        if status_of(schedule).get("nextRun") and not schedule["spec"].get("suspend")
     ]
     upcoming = min(runs, default=None)
     conditions = [condition for kind in CONDITIONS if (condition := _condition(cluster, kind))]
@@ -166,7 +171,7 @@ def migrations(cluster: Object, found: Iterable[Object]) -> models.Migrations:
 
 
 def _migration(obj: Object) -> models.Migration:
-    status = records.status(obj)
+    status = status_of(obj)
     ready = _condition(obj, "Ready")
     current = status.get("observedGeneration") == obj["metadata"]["generation"]
     history = status.get("history") or {}
@@ -226,11 +231,11 @@ def occurrence(at: models.Time | None, now: datetime) -> models.Occurrence | Non
 
 
 def _condition(obj: Object, kind: str) -> Mapping[str, Any]:
-    return next((c for c in records.status(obj).get("conditions") or () if c["type"] == kind), {})
+    return next((c for c in status_of(obj).get("conditions") or () if c["type"] == kind), {})
 
 
 def _message(obj: Object) -> str:
-    error = records.status(obj).get("error") or {}
+    error = status_of(obj).get("error") or {}
     return str(error.get("message") or _condition(obj, "Ready").get("message") or "")
 
 

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Literal
 
+from matriarch.common.records import Document
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.reports.insights import Finding
 
 
-@dataclass(frozen=True, slots=True)
-class MaintenanceReview:
+class MaintenanceReview(Document):
     reports: Annotated[
         tuple[RunReport, ...],
         "Newest first, without dry runs. An earlier report has only the tasks that have not run since. A report that "
@@ -19,8 +18,7 @@ class MaintenanceReview:
     not_checked: Annotated[tuple[str, ...], "What could not be read, and why."] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class AuditPart:
+class AuditPart(Document):
     scope: Literal["kubernetes", "database"]
     subject: Annotated[str, "The cluster, or one of its members."]
     checked_at: Annotated[str | None, "When this part was audited, or null if there is no result."]
@@ -28,8 +26,7 @@ class AuditPart:
     not_checked: Annotated[tuple[str, ...], "What could not be checked, and why."] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class SecurityReview:
+class SecurityReview(Document):
     parts: Annotated[
         tuple[AuditPart, ...],
         "Kubernetes objects are audited for this request. A database in Kubernetes has the result of its latest "

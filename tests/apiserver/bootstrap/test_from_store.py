@@ -8,21 +8,19 @@ import pytest
 
 from matriarch.cli.doctor.restores import check_restores
 from matriarch.common.reasons import Reason
-from matriarch.controller.bootstrap import unrestored
 from matriarch.controller.cluster.reconcile import reconcile_cluster
 from matriarch.controller.queue import Key
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.restore.later_writes import CONDITION, SEEN
 from matriarch.kube.client import Object
+from matriarch.repository.crypto.keys import Kek
 from matriarch.resources import names
 from matriarch.resources.config import KEY as CONFIG
 from tests.apiserver.backup_world import (
     IMAGE,
-    KEY_TEXT,
     S3,
     World,
     backup_result,
-    event_reasons,
     failed_result,
     status_and_reason,
     task_of,
@@ -40,10 +38,11 @@ __all__ = ["world"]
 class Orders:
     world: World
     store: History
+    key: Kek
 
-    async def create(self, **bootstrap: str) -> Object:
+    async def create(self, image: str | None = None, **bootstrap: str) -> Object:
         spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}, "backup": {"stores": [S3]}}
-        await self.world.create("DatabaseCluster", "orders", {**spec, "bootstrap": bootstrap})
+        await self.world.create("DatabaseCluster", "orders", {**spec, "image": image, "bootstrap": bootstrap})
         return await self.reconcile()
 
     async def patch(self, **change: Object) -> None:
@@ -58,14 +57,16 @@ class Orders:
     async def get(self, kind: str, name: str = "orders") -> Object:
         return await self.world.kube.get(kind, self.world.namespace, name)
 
-    async def add_key(self) -> None:
-        await self.world.create("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
+    async def set_key(self, key: Kek) -> None:
+        self.key = key
+        change = {"stringData": {"key": key.secret.hex()}}
+        await self.world.kube.patch("Secret", self.world.namespace, "orders-backup-key", change)
 
     async def run_job(self) -> None:
         (job,) = await self.world.jobs("predecessor")
         spec = task_of(job)
         await self.world.complete_job(
-            job, self.store.run(spec.predecessor, spec.cluster.uid, (KEY,) if spec.keys else ())
+            job, self.store.run(spec.predecessor, spec.cluster.uid, (self.key,) if spec.keys else ())
         )
 
     async def search(self) -> Object:
@@ -76,7 +77,6 @@ class Orders:
     async def begin_restore(self, method: str) -> tuple[str, Object]:
         """Return the name of the Restore, and the Job that checks its backup."""
         self.store.back_up(1, "a", method)
-        await self.add_key()
         await self.create(fromStore="Required")
         name = (await self.search())["status"]["bootstrap"]["restore"]
         await self.world.reconcile("Restore", name)
@@ -93,11 +93,12 @@ class Orders:
 @pytest.fixture
 async def orders(world: World, tmp_path) -> Orders:
     await world.create_store_secret()
-    return Orders(world, History(tmp_path, world.namespace))
+    await world.create("Secret", "orders-backup-key", stringData={"key": KEY.secret.hex()})
+    return Orders(world, History(tmp_path, world.namespace), KEY)
 
 
 async def test_an_unreachable_store_holds_the_cluster_until_it_proves_empty(orders: Orders, world: World) -> None:
-    await orders.create(fromStore="IfPresent")
+    await orders.create()
     (job,) = await world.jobs("predecessor")
     assert job["spec"]["template"]["spec"]["serviceAccountName"] == "orders-backup"
     await world.fail_job(job, failed_result("predecessor", Reason.STORE_UNAVAILABLE, "No route."))
@@ -109,7 +110,6 @@ async def test_an_unreachable_store_holds_the_cluster_until_it_proves_empty(orde
     await world.kube.patch("Secret", world.namespace, "s3", {"stringData": {"ACCESS_KEY_ID": "corrected"}})
     assert (await orders.search())["status"]["bootstrap"]["phase"] == "Empty"
     assert await orders.get("Pod", "orders-1") is not None
-    assert await orders.get("Secret", "orders-backup-key") is not None
 
 
 async def test_a_search_that_stopped_the_cluster_is_repeated(orders: Orders, world: World) -> None:
@@ -123,14 +123,15 @@ async def test_a_search_that_stopped_the_cluster_is_repeated(orders: Orders, wor
 
 
 @pytest.mark.core
-async def test_the_user_chooses_a_folder_and_returns_the_generated_key(orders: Orders) -> None:
+async def test_the_user_chooses_a_folder_and_returns_its_key(orders: Orders) -> None:
     orders.store.back_up(1, "a")
     orders.store.back_up(2, "b")
-    await orders.create(fromStore="IfPresent")
+    await orders.set_key(Kek.generate())
+    await orders.create()
     assert status_and_reason(await orders.search(), "Stalled") == ("True", "SeveralPredecessors")
     await orders.patch(spec={"bootstrap": {"fromFolder": orders.store.name(1)}})
-    assert status_and_reason(await orders.search(), "Stalled") == ("True", "KeyMissing")
-    await orders.add_key()
+    assert status_and_reason(await orders.search(), "Stalled") == ("True", "WrongKey")
+    await orders.set_key(KEY)
     restore = await orders.get("Restore", (await orders.search())["status"]["bootstrap"]["restore"])
     assert restore["spec"]["source"]["store"]["cluster"] == orders.store.name(1)
     assert restore["spec"]["recoveryTarget"] == {"to": "latest"}
@@ -140,8 +141,7 @@ async def test_the_user_chooses_a_folder_and_returns_the_generated_key(orders: O
 async def test_losing_the_writes_of_a_failed_backup_needs_consent(orders: Orders) -> None:
     good = orders.store.back_up(1, "a", "logical", age_days=1)
     fail_check(orders.store.folder(1, "a"), orders.store.back_up(1, "a", "logical", snapshot_lsn="0/100"))
-    await orders.add_key()
-    await orders.create(fromStore="IfPresent")
+    await orders.create()
     assert status_and_reason(await orders.search(), "Stalled") == ("True", "LastBackupUnrestorable")
     await orders.patch(spec={"bootstrap": {"fromFolder": orders.store.name(1)}})
     restore = await orders.get("Restore", (await orders.search())["status"]["bootstrap"]["restore"])
@@ -217,7 +217,7 @@ async def test_adding_the_option_to_an_existing_cluster_changes_nothing(orders: 
         config = await orders.get("ConfigMap", names.config("orders"))
         return [config["data"][CONFIG], await orders.get("Pod", "orders-1"), await orders.get("Lease")]
 
-    await orders.create()
+    await orders.create(fromStore="Never")
     before = await state()
     await orders.patch(spec={"bootstrap": {"fromStore": "Required"}})
     assert "bootstrap" not in (await orders.reconcile())["status"]
@@ -225,22 +225,12 @@ async def test_adding_the_option_to_an_existing_cluster_changes_nothing(orders: 
     assert await world.jobs() == []
 
 
-async def test_without_the_option_the_predecessor_is_reported(orders: Orders, world: World) -> None:
-    async def check() -> Object:
-        await unrestored.check_for_predecessor(Key(unrestored.KIND, world.namespace, "orders"), world.env)
-        return await orders.get("DatabaseCluster")
-
+async def test_never_starts_empty_beside_a_predecessor(orders: Orders, world: World) -> None:
     orders.store.back_up(1, "a")
-    await world.create_cluster(image="localhost/older:0.3.0")
-    await check()
+    await orders.set_key(Kek.generate())
+    await orders.create(image="localhost/older:0.7.0")
     assert [job["spec"]["template"]["spec"]["containers"][0]["image"] for job in await world.jobs()] == [IMAGE]
-    await orders.run_job()
-    cluster = await check()
-    assert status_and_reason(cluster, "PredecessorFound") == ("True", "NotRestored")
-    (warning,) = (check for check in backup_checks(cluster, []) if check.name == "predecessor")
-    assert orders.store.name(1) in warning.detail
-    assert "PredecessorFound" in event_reasons(await world.kube.list("Event", world.namespace))
-    await orders.patch(metadata={"annotations": {unrestored.IGNORE: "true"}})
-    assert status_and_reason(await check(), "PredecessorFound") is None
-    await check()
-    assert await world.jobs() == []
+    assert status_and_reason(await orders.search(), "Stalled") == ("True", "WrongKey")
+    await orders.patch(spec={"bootstrap": {"fromStore": "Never"}})
+    assert "bootstrap" not in (await orders.reconcile())["status"]
+    assert await orders.get("Pod", "orders-1") is not None

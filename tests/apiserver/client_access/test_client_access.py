@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
+from matriarch import __version__
 from matriarch.agent.config import ClusterConfig
 from matriarch.agent.tls import Tls
 from matriarch.common import pki
@@ -141,7 +142,7 @@ async def test_agent_that_trusts_only_the_deleted_ca_is_still_reachable(
     context: ssl.SSLContext = Tls(tmp_path).server
 
     async def status(_: web.BaseRequest) -> web.Response:
-        return web.json_response({"instance": "orders-1", "role": "none", "state": "starting"})
+        return web.json_response({"instance": "orders-1", "role": "none", "state": "starting", "release": __version__})
 
     runner = web.ServerRunner(web.Server(status))
     await runner.setup()

@@ -7,12 +7,13 @@ import pytest
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.database.availability import not_writable
 from matriarch.controller.database.libraries import record_extensions
-from matriarch.controller.database.pooler import awaited_poolers
 from matriarch.controller.database.reconcile import FINALIZER, reconcile_database
 from matriarch.controller.database.status import report
 from matriarch.controller.queue import Key
 from matriarch.decide.conditions import Condition
+from matriarch.decide.database.contents import WAITING_FOR_RESTART
 from matriarch.decide.database.libraries import PRELOADED_FOR
+from matriarch.decide.database.plan import stalled, waiting
 from matriarch.decide.database.report import Outcome
 from matriarch.resources import names
 from matriarch.resources.config import KEY, PRELOAD
@@ -57,6 +58,16 @@ async def test_a_cluster_that_cannot_be_written_to_is_reported_once(cluster_worl
     writes = cluster_world.kube.changes
     await reconcile(cluster_world, "shop")
     assert cluster_world.kube.changes == writes
+
+
+async def test_a_stalled_database_lists_the_extensions_that_wait_for_a_restart(cluster_world):
+    world = cluster_world
+    await create(world, "Database", "shop", {})
+    typo = stalled("extension typo", "ExtensionUnavailable", "")
+    cron = waiting("extension pg_cron", WAITING_FOR_RESTART, "")
+    for pending, expected in (([typo, cron], [cron.subject]), ([typo], None)):
+        await report(world.env, await world.get("Database", "shop"), Outcome(complete=True, pending=pending))
+        assert (await world.get("Database", "shop"))["status"].get("waitingForRestart") == expected
 
 
 async def test_a_warning_is_a_condition_and_one_event_until_it_ends(cluster_world, monkeypatch):
@@ -155,42 +166,3 @@ async def test_deletion_waits_for_the_cluster_only_if_there_is_a_database_to_dro
     assert status_and_reason(await reconcile(cluster_world, "shop"), "Ready") == ("False", "ClusterHibernated")
     await kube.patch("Database", namespace, "shop", {"spec": {"deletionPolicy": "Retain"}})
     assert await reconcile(cluster_world, "shop") is None
-
-
-@pytest.mark.core
-async def test_declared_row_security_makes_the_pooler_reset_sessions(cluster_world):
-    world = cluster_world
-    kube = cluster_world.kube
-
-    async def resets():
-        await world.reconcile(3)
-        settings = (await world.get("ConfigMap", names.pooler("orders")))["data"]["pgbouncer-rw.ini"]
-        return "server_reset_query_always = 1" in settings
-
-    async def start_pod(name):
-        template = (await world.get("Deployment", "orders-pooler-rw"))["spec"]["template"]
-        metadata = {**template["metadata"], "name": name, "namespace": world.namespace}
-        await kube.create({**template, "apiVersion": "v1", "kind": "Pod", "metadata": metadata})
-
-    async def awaited():
-        pending = await awaited_poolers(world.env, await world.get("DatabaseCluster", "orders"))
-        return [item.verdict.reason for item in pending]
-
-    await world.create(pooler={})
-    await create(world, "Database", "plain", {"rowSecurity": [{"table": "t", "enabled": False}]})
-    assert not await resets()
-    await start_pod("old")
-
-    await create(world, "Database", "app", {"rowSecurity": [{"table": "t", "policies": [{"name": "p", "using": "a"}]}]})
-    assert await resets()
-    await start_pod("new")
-    assert await awaited() == ["WaitingForPooler"]
-    await kube.delete("Pod", world.namespace, "old")
-    assert await awaited() == []
-
-    await reconcile(world, "app")
-    await kube.delete("Database", world.namespace, "app")  # Its policies stay.
-    assert await resets()
-    for value in (False, True):
-        await kube.patch("DatabaseCluster", world.namespace, "orders", {"spec": {"pooler": {"resetSessions": value}}})
-        assert await resets() is value

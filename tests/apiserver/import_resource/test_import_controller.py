@@ -45,9 +45,7 @@ async def reason_of(imports, kind, name, reconciler=None):
 async def test_the_life_of_an_import_between_clusters(imports, world):
     await imports.create()
     assert await imports.reconcile() == "MissingCluster"
-    await imports.create_cluster(
-        "old", password="hunter2", pooler={"resetSessions": True}, bootstrap={"database": "shop"}
-    )
+    await imports.create_cluster("old", password="hunter2", pooler={}, bootstrap={"database": "shop"})
     await imports.create_cluster("orders", password="hunter3", pooler={})
     assert await imports.reconcile() == "WorkerUnavailable"
     forward = await imports.route("old")
@@ -65,7 +63,6 @@ async def test_the_life_of_an_import_between_clusters(imports, world):
     await dependants.reconcile_dependants(Key(dependants.KIND, world.namespace, "orders"), world.env)
     target = await imports.get("DatabaseCluster", "orders")
     assert "target of Import shop" in render_status(target, world.env.now())
-    assert "matriarch.dev/row-security" in target["metadata"]["annotations"]
 
     await imports.change(stage="CutOver")
     assert await imports.reconcile() == "Starting"  # the old report does not count

@@ -7,12 +7,12 @@ import os
 import sys
 
 import asyncpg
+import msgspec
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
 from matriarch.common import pki
-from matriarch.common.documents import from_document
 from matriarch.controller.online_import import clusters
 from matriarch.controller.online_import.reconcile import reconcile_import
 from matriarch.controller.queue import Key
@@ -142,7 +142,7 @@ async def running(imports, source, target, api_server, monkeypatch):
 
 @contextlib.asynccontextmanager
 async def pooler_of(running, side, cluster, server):
-    async with pooler_pod(server, from_document(Route, await running.imports.route(cluster))) as pod:
+    async with pooler_pod(server, msgspec.convert(await running.imports.route(cluster), Route)) as pod:
         running.poolers.append(PoolerPod(side, cluster, HOST, port=pod.control_port))
         yield pod
 
@@ -156,7 +156,7 @@ async def test_both_poolers_switch_and_return_although_the_worker_dies(imports, 
     await execute(source, f"SET ROLE app; {TABLE}")
     await source.sql("CREATE DATABASE reports")
     running.programs.append(DIES_AFTER_COMMIT)
-    assert await running.command("start", "--from", "old") == (1, "OtherDatabases")
+    assert await running.command("start", "--url", "old") == (1, "OtherDatabases")
     await imports.change(leaveBehind=["reports"])
     await running.wait_reason("Following")
     async with (
@@ -187,9 +187,9 @@ async def outside(source):
 
 
 async def test_the_slot_is_given_up_at_the_cap_and_at_deletion(imports, running, outside, source, target):
-    assert await running.command("check", "--from", outside) == (0, "Checked")
+    assert await running.command("check", "--url", outside) == (0, "Checked")
     assert await imports.get() is None
-    assert await running.command("start", "--from", outside) == (1, "ConsentRequired")
+    assert await running.command("start", "--url", outside) == (1, "ConsentRequired")
     await imports.change(consent=True, maxRetainedWal="64Mi")
     await running.wait_reason("Following")
     assert await running.command("cutover", "--yes") == (1, "RollbackUnavailable")
@@ -241,7 +241,7 @@ async def test_an_offline_import_is_finished_by_its_deletion(imports, running, o
 
 async def test_a_source_that_cannot_reach_the_target_stays_writable(imports, running, outside, source, target):
     await source.sql("GRANT pg_create_subscription TO seller")
-    assert await running.command("start", "--from", outside, "--yes") == (0, "Following")
+    assert await running.command("start", "--url", outside, "--yes") == (0, "Following")
     await imports.change(rollback={"host": HOST, "port": free_port()})
     assert await running.command("cutover", "--yes") == (1, "ImportFailed")
     await execute(source, "INSERT INTO writes (number) VALUES (2)", "store")
@@ -252,7 +252,7 @@ async def test_a_source_that_cannot_reach_the_target_stays_writable(imports, run
 
 
 async def test_the_worker_repairs_a_table_that_lost_its_primary_key(running, outside, source):
-    assert await running.command("start", "--from", outside, "--yes") == (0, "Following")
+    assert await running.command("start", "--url", outside, "--yes") == (0, "Following")
     await execute(source, "ALTER TABLE writes DROP CONSTRAINT writes_pkey", "store")
 
     async def accepts_updates():

@@ -580,7 +580,7 @@ def test_the_only_copy_of_a_key_is_not_deleted_by_mistake(kubectl: Kubectl, acco
 async def test_naming_a_secret_needs_permission_to_read_it(
     kubectl: Kubectl, accounts: str, world: Any, action: str
 ) -> None:
-    values = ["--set=admissionPolicies.secretReferences=Deny"] if action == "Deny" else []
+    values = ["--set=admissionPolicies.secretReferences=Warn"] if action == "Warn" else []
     binding = _by_name(_template(*values))["ValidatingAdmissionPolicyBinding", "", "matriarch-secrets"]
     kubectl.run(
         "patch",

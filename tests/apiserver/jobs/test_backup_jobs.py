@@ -58,7 +58,6 @@ async def test_manual_backup_runs_a_job_and_completes(world: World) -> None:
     assert cluster is not None
     assert cluster["status"]["backup"]["lastBackup"] == "by-hand"
     assert status_and_reason(cluster, "BackupHealthy") == ("True", "BackedUpByHand")
-    assert status_and_reason(cluster, "BackupKeySaved") == ("False", "NotSaved")
     assert status_and_reason(cluster, "Available") == ("True", "PrimaryServes"), (
         "another writer's condition was touched"
     )

@@ -8,9 +8,10 @@ import pytest
 
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup.base_backup import ATTEMPT
+from matriarch.decide.backup.record import SCHEDULE_LABEL
 from matriarch.kube.client import Object
-from matriarch.resources.backup import RESTORE, SCHEDULE_LABEL
-from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, failed_result, status_and_reason
+from matriarch.resources.backup import RESTORE
+from tests.apiserver.backup_world import S3, World, backup_result, failed_result, status_and_reason
 from tests.apiserver.recovery_world import NEW_SYSTEM, create_physical_backup
 
 LOGICAL = ["restore"]
@@ -29,7 +30,6 @@ async def set_status(world: World, kind: str, name: str, **status: object) -> No
 
 async def create_cluster(world: World, **spec: object) -> None:
     await world.create_store_secret()
-    await world.create("Secret", "orders-backup-key", stringData={"key": KEY_TEXT})
     await world.create_cluster(**spec)
 
 

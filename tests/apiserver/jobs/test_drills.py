@@ -50,7 +50,7 @@ async def test_newest_backup_is_drilled_by_a_read_only_job(world: World) -> None
     (query,) = task.drill.queries
     assert (query.name, query.database, query.expect) == ("there", "app", "3")
     pod = job["spec"]["template"]["spec"]
-    assert pod["containers"][0]["command"][-1] == "matriarch.drill.job"
+    assert pod["containers"][0]["command"][-1] == "matriarch.backup.job"
     assert pod["automountServiceAccountToken"] is False
     await world.complete_job(job, passed_drill_result(backup))  # the pod is admitted under the restricted standard
     schedule = await world.reconcile("BackupSchedule", "hourly")

@@ -7,9 +7,11 @@ from datetime import timedelta
 import pytest
 
 from matriarch.common.errors import Refused
+from matriarch.decide.backup.choice import SourceCluster, choose_backup
+from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.objects import rfc3339
+from matriarch.decide.restore.pitr import Target
 from matriarch.kube.listing import backups_of
-from matriarch.repository import records
 from tests.apiserver.backup_world import status_and_reason, task_of
 from tests.apiserver.recovery_world import backup_file, create_physical_backup, create_source_cluster, restore_spec
 
@@ -83,11 +85,11 @@ async def test_latest_is_ambiguous_unless_a_recovery_target_decides(world):
     # A cluster that was recreated has another identifier.
     file = "backup-2026-03-01T02:00:00.000Z-bbbbbbbbbb.db.gz.enc"
     await back_up(world, "empty", 2, 0, backupName=file, systemIdentifier="7")
-    backups = await backups_of(world.kube, world.namespace, "orders")
+    backups = parse_backups(await backups_of(world.kube, world.namespace, "orders"))
     with pytest.raises(Refused) as refusal:
-        records.find_backup("latest", backups)
+        choose_backup(backups, None, SourceCluster())
     assert refusal.value.reason == "BackupAmbiguous"
-    assert records.find_backup("latest", backups, has_recovery_target=True)["metadata"]["name"] == "empty"
+    assert choose_backup(backups, Target("latest"), SourceCluster()).name == "empty"
 
 
 async def test_history_limit_spares_the_last_backup_with_data(emptied):

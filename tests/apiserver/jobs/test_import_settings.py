@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from dev.clients.kubectl import Kubectl
+from matriarch.decide.backup.encryption import key_command
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
 from tests.specs.api_manifests import SQLITE, manifest
 from tests.unit.cli.support import matriarch
@@ -26,6 +27,7 @@ async def test_a_cluster_gets_its_backups_and_keeps_the_rest(cluster_world: Clus
         )
         assert result.returncode == 0, result.stderr
         assert "b" not in result.stdout.split(), "no secret is shown"
+        assert key_command("orders-backup-key", namespace=cluster_world.namespace) in result.stderr
     spec = (await cluster_world.resource())["spec"]
     assert (spec["instances"], [s["name"] for s in spec["backup"]["stores"]]) == (2, ["main", "s3"])
     assert spec["backup"]["walArchive"] == {"store": "s3", "recoveryWindowDays": 30}
@@ -35,6 +37,7 @@ async def test_a_cluster_gets_its_backups_and_keeps_the_rest(cluster_world: Clus
         "import-settings", "orders", "-n", cluster_world.namespace, KUBECONFIG=kubeconfig, **SETTINGS, **keys
     )
     assert result.returncode == 0, result.stderr
+    assert "kubectl create secret" not in result.stderr
     key = await cluster_world.get("Secret", "orders-backup-encryption")
     keys = {"BACKUP_ENCRYPTION_KEY": "2" * 64}
     result = matriarch(
@@ -54,7 +57,7 @@ async def test_a_cluster_gets_its_backups_and_keeps_the_rest(cluster_world: Clus
 
 
 async def test_printed_manifests_are_accepted(cluster_world: ClusterWorld, kubectl: Kubectl) -> None:
-    words = ("import-settings", "orders", "-n", cluster_world.namespace, *BACKUP, *REPLICATION, "--print")
+    words = ("import-settings", "orders", "-n", cluster_world.namespace, *BACKUP, *REPLICATION, "--dry-run")
     kubectl.run("apply", "--server-side", "-f", "-", stdin=matriarch(*words, "--storage", "1Gi").stdout)
     spec = (await cluster_world.resource())["spec"]
     assert (spec["instances"], [s["name"] for s in spec["backup"]["stores"]]) == (2, ["s3", "gcs", "local"])

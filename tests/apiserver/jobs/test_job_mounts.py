@@ -20,9 +20,8 @@ from tests.apiserver.backup_world import (
 )
 
 
-async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) -> None:
-    await world.create_store_secret()
-    await world.create_cluster()
+async def test_key_of_a_volume_is_generated_once_and_not_replaced_when_lost(world: World) -> None:
+    await world.create_cluster(stores=[{"name": "disk", "local": {"size": "1Gi"}}])
     _, job = await start_backup(world)
     secret = await world.kube.get("Secret", world.namespace, "orders-backup-key")
     assert secret is not None
@@ -46,6 +45,7 @@ async def test_key_is_generated_once_and_not_replaced_when_lost(world: World) ->
             "metadata": {
                 "name": "orders-backup-key",
                 "namespace": world.namespace,
+                "labels": secret["metadata"]["labels"],
                 "annotations": {"matriarch.dev/saved": "true"},
             },
         }

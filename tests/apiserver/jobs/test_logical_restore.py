@@ -44,6 +44,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
         "create-cluster": "pending",
         "wait-ready": "pending",
         "restore": "pending",
+        "open-door": "pending",
     }
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
     await complete_verify_job(world, "back")
@@ -53,7 +54,7 @@ async def test_restore_into_a_new_cluster_step_by_step(world: World) -> None:
         "version": "17",
         "instances": 1,
         "storage": {"size": "1Gi"},
-        "backup": {"stores": [S3]},
+        "backup": {"stores": [S3], "encryption": {"keySecret": {"name": "orders-backup-key", "key": "key"}}},
         "bootstrap": {"database": "shop", "owner": "keeper"},
         "parameters": {"work_mem": "8MB"},
     }

@@ -16,10 +16,10 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.cache import reconcile_cache
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application
+from matriarch.decide.backup.record import SCHEDULE_LABEL
 from matriarch.jobs.result import Result
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
-from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.jobs.job import labels
 from tests.apiserver.backup_world import S3, World, backup_result, failed_result, status_and_reason, task_of
 from tests.apiserver.jobs.in_place_restores import (

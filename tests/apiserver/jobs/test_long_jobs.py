@@ -48,18 +48,6 @@ async def test_a_running_backup_outlives_its_first_deadline(world):
     assert {"name": "MATRIARCH_STALL_SECONDS", "value": str(24 * HOUR)} in container_of(job)["env"]
 
 
-async def test_a_backup_keeps_its_deadline_in_an_image_without_stall_detection(world):
-    await world.create_store_secret()
-    await world.create_cluster(image="registry.example/postgres:old")
-    _, job = await start_backup(world)
-    await start_pod(world, job, running_pod_status(ready=False))
-    world.env.clock_offset.seconds += 23 * HOUR
-    await world.reconcile("Backup", "by-hand")
-    (job,) = await world.jobs("backup")
-    assert job["spec"]["activeDeadlineSeconds"] == 24 * HOUR
-    assert "matriarch.common.stalls" in container_of(job)["readinessProbe"]["exec"]["command"][-1]
-
-
 async def test_a_running_drill_outlives_its_default_timeout(world):
     _, _, job = await start_drill(world, drill={"cron": DRILL["cron"]})
     await start_pod(world, job, running_pod_status())

@@ -52,7 +52,7 @@ async def test_point_in_time_recovery_step_by_step(world: World) -> None:
     assert task is not None
     assert (task.backup, task.method, task.manifest_sha256) == (backup_file(hour=2), "physical", SHA)
     assert task.moment == RecoveryTarget(kind="time", value="2026-03-01T03:30:00.5Z")
-    assert job["spec"]["template"]["spec"]["containers"][0]["command"][-1] == "matriarch.recovery.job"
+    assert job["spec"]["template"]["spec"]["containers"][0]["command"][-1] == "matriarch.backup.job"
     assert await world.kube.get("DatabaseCluster", world.namespace, "again") is None, "created before verification"
 
     await world.complete_job(job, verify_result(backup_file(hour=2)))

@@ -398,9 +398,6 @@ async def test_in_place_restore_of_a_replica_cluster_is_rejected(world: World) -
     host = {"enabled": True, "source": {"host": "primary.example.com", "secret": {"name": "source"}}}
     await world.create_cluster(replica=host)
     await world.create_store_secret()
-    await world.create(
-        "Secret", "orders-backup-key", stringData={"key": "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="}
-    )
     await create_physical_backup(world, "good", hour=2)
     await world.create("Restore", "back", in_place())
     restore = await world.reconcile("Restore", "back")
@@ -539,7 +536,7 @@ async def test_restore_completes_after_a_controller_crash_before_any_write(world
 async def test_command_line_creates_an_in_place_restore(world: World, api_server: ApiServer) -> None:
     await create_orders_cluster(world)
     await create_physical_backup(world, "good", hour=2)
-    command = "restore orders --from good --in-place --wal-archive --target-time 2026-03-01T04:00:00Z"
+    command = "restore orders --backup good --in-place --wal-archive --target-time 2026-03-01T04:00:00Z"
     command += f" --skip-safety-backup --yes --no-wait --namespace {world.namespace}"
     process = await asyncio.create_subprocess_exec(
         sys.executable,

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.objects import rfc3339
 from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
@@ -111,7 +111,7 @@ async def test_backup_under_an_earlier_secret_is_good_until_that_is_deleted(worl
     await world.kube.patch("DatabaseCluster", world.namespace, "orders", change)
     await let_change_settle(world)
     await complete_check(world, other_keys={OLD_KEY_ID: 1})
-    assert is_good_backup(await world.kube.get("Backup", world.namespace, "old"))
+    assert BackupRecord.parse(await world.kube.get("Backup", world.namespace, "old")).is_good
 
     await world.kube.delete("Secret", world.namespace, "orders-backup-key")
     await let_change_settle(world)

@@ -13,7 +13,7 @@ from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, sta
 NEAR: Object = S3 | {"name": "near"}
 FAR: Object = {"name": "far", "s3": S3["s3"] | {"bucket": "far-away"}, "encryption": {"keySecret": {"name": "far-key"}}}
 FAR_KEY = "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8="
-GENERATED_KEY = "orders-backup-key"
+DEFAULT_KEY = "orders-backup-key"
 
 
 def keys_of(job: Object) -> list[str]:
@@ -48,17 +48,17 @@ async def test_jobs_mount_the_key_of_their_store_and_the_backup_records_it(world
     await two_stores(world)
     near, near_job = await backed_up(world, "near-1", "near")
     far, far_job = await backed_up(world, "far-1", "far")
-    assert (keys_of(near_job), keys_of(far_job)) == ([GENERATED_KEY], ["far-key"])
-    assert (near["status"]["keySecret"]["name"], far["status"]["keySecret"]["name"]) == (GENERATED_KEY, "far-key")
+    assert (keys_of(near_job), keys_of(far_job)) == ([DEFAULT_KEY], ["far-key"])
+    assert (near["status"]["keySecret"]["name"], far["status"]["keySecret"]["name"]) == (DEFAULT_KEY, "far-key")
     assert "encryption" not in far["status"]["store"], "the key is recorded in keySecret only"
     await cluster_of(world)
     by_store = {str(task_of(j).store.s3): keys_of(j) for j in await world.jobs("tend")}
     assert {("far-away" in store, *keys) for store, keys in by_store.items()} == {
         (True, "far-key"),
-        (False, GENERATED_KEY),
+        (False, DEFAULT_KEY),
     }
 
-    for backup, key in (("near-1", GENERATED_KEY), ("far-1", "far-key")):
+    for backup, key in (("near-1", DEFAULT_KEY), ("far-1", "far-key")):
         source = {"source": {"backup": {"name": backup}}, "target": {"cluster": f"from-{backup}"}}
         await world.create("Restore", f"of-{backup}", source)
         await world.reconcile("Restore", f"of-{backup}")
@@ -77,10 +77,7 @@ async def test_status_reports_the_key_of_each_store(world: World) -> None:
     assert ids["near"] == found["keyId"] != ids["far"]
     messages = {c["type"]: c.get("message") for c in cluster["status"]["conditions"]}
     assert messages["BackupsEncrypted"] == (
-        f"Backups are encrypted, in store near with Secret {GENERATED_KEY}; in store far with Secret far-key."
-    )
-    assert messages["BackupKeySaved"].startswith(
-        f"Backups in store near can be decrypted only with the key in Secret {GENERATED_KEY},"
+        f"Backups are encrypted, in store near with Secret {DEFAULT_KEY}; in store far with Secret far-key."
     )
 
 
@@ -127,21 +124,6 @@ async def test_changed_key_applies_only_to_later_backups(world: World) -> None:
     assert status_and_reason(cluster, "BackupKeysPresent") is None, "its Secret is still there"
 
 
-@pytest.mark.parametrize("store_with_generated_key", ["near", "far"])
-async def test_key_is_generated_before_the_first_backup_whichever_store_uses_it(
-    world: World, store_with_generated_key: str
-) -> None:
-    """This gives the administrator time to save a copy."""
-    await world.create("Secret", "mine", stringData={"key": KEY_TEXT})
-    other = {"keySecret": {"name": GENERATED_KEY}}
-    mine = {"keySecret": {"name": "mine"}}
-    stores = [NEAR | {"encryption": mine}, FAR | {"encryption": mine}]
-    stores[store_with_generated_key == "far"]["encryption"] = other
-    await world.create_cluster(stores=stores)
-    assert status_and_reason(await cluster_of(world), "BackupKeySaved") == ("False", "NotSaved")
-    assert await world.kube.get("Secret", world.namespace, GENERATED_KEY) is not None
-
-
 async def test_one_store_can_use_a_write_only_public_key(world: World) -> None:
     """The cluster cannot decrypt backups in the remote store. The other store stays readable."""
     await world.create_store_secret()
@@ -152,7 +134,7 @@ async def test_one_store_can_use_a_write_only_public_key(world: World) -> None:
     assert keys_of(job) == ["far-key"]
     assert far["status"]["phase"] == "Complete"
     near, job = await backed_up(world, "near-1", "near")
-    assert keys_of(job) == [GENERATED_KEY]
+    assert keys_of(job) == [DEFAULT_KEY]
     assert near["status"]["phase"] == "Complete"
 
 

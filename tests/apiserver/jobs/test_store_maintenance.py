@@ -93,7 +93,7 @@ async def test_job_runs_after_a_backup_with_delete_credentials_and_later_deletes
     )
     assert [b.sha256 for b in job_task.tend.expected.backups] == [backup["status"]["manifestSha256"]]
     pod = job["spec"]["template"]["spec"]
-    assert pod["containers"][0]["command"] == ["python", "-m", "matriarch.archive.tend"]
+    assert pod["containers"][0]["command"] == ["python", "-m", "matriarch.backup.job"]
     sources = [s["secret"]["name"] for v in pod["volumes"] if v["name"] == "store" for s in v["projected"]["sources"]]
     assert sources == ["s3-delete"]
     assert pod["automountServiceAccountToken"] is False or "serviceAccountName" in pod

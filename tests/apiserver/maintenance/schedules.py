@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 
-from matriarch.common.documents import to_document
+import msgspec
+
 from matriarch.controller.maintenance.reconcile import reconcile_maintenance
 from matriarch.controller.queue import Key
 from matriarch.jobs.maintenance_spec import RESULTS_KEY
@@ -31,7 +32,7 @@ async def complete_run(world, words, *results):
     """Request a run, complete its Job with these TaskResults, and return the name of the report."""
     name = (await request_maintenance(world, words))["status"]["active"]["job"]
     await world.kube.patch(
-        "ConfigMap", world.namespace, name, {"data": {RESULTS_KEY: json.dumps(to_document(results))}}
+        "ConfigMap", world.namespace, name, {"data": {RESULTS_KEY: json.dumps(msgspec.to_builtins(results))}}
     )
     job = await world.kube.get("Job", world.namespace, name)
     await world.complete_job(job, Result(ok=True, task="maintain", reason="Completed", message="Done."))

@@ -14,9 +14,9 @@ IMAGE = {"cluster": "orders", "source": {"image": {"name": "shop:1"}}}
 STORE_WORKS = Result(ok=True, task="probe", reason="Completed", message="The store accepts writes.")
 
 
-def migration_result(pending, failure=None, failed=()):
+def migration_result(pending, failure=None, failed=(), *, harmless=True):
     history = HistoryResult(applied_count=2 - pending, pending_count=pending, failed=failed)
-    report = MigrationResult(source_digest="d1", history=history)
+    report = MigrationResult(source_digest="d1", history=history, harmless=harmless)
     return Result(ok=not failure, task="migrate", reason=failure or "Completed", message="Done.", migration=report)
 
 

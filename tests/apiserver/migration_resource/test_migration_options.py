@@ -26,11 +26,10 @@ async def test_every_job_gets_the_options(world):
 
 
 async def test_the_rehearsal_overrules_the_scan_and_passes_on_what_it_verified(world):
-    await start_migration(world, rehearse=True, allowDestructive=["2_drop:item.note"])
+    await start_migration(world, allowDestructive=["2_drop:item.note"])
     rehearsal = replace(migration_result(2), migration=MigrationResult(verified_lossless=("2_drop:moved",)))
-    await reconcile_until(
-        world, "UpToDate", migration_result(0), check=migration_result(2, "DestructiveMigration"), rehearsal=rehearsal
-    )
+    check = migration_result(2, "DestructiveMigration", harmless=False)
+    await reconcile_until(world, "UpToDate", migration_result(0), check=check, rehearsal=rehearsal)
     tasks = {spec.migrate.action: spec.migrate for spec in map(task_of, await world.jobs()) if spec.migrate}
     assert tasks["deploy"].options.allow_destructive == ("2_drop:item.note", "2_drop:moved")
 

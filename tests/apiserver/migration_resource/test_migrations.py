@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+from dataclasses import replace
 from unittest import mock
 
 import pytest
@@ -11,6 +12,7 @@ from matriarch.controller import sql
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.restore import application as workloads
+from matriarch.decide.database.contents import extension_subject
 from matriarch.jobs.migration_spec import SEARCH_INDEXES_VARIABLE
 from matriarch.postgres.config.pgbouncer import SCHEMA_REVISION
 from matriarch.postgres.temporary_login import TOOL_LOGIN
@@ -21,16 +23,32 @@ from tests.specs.api_manifests import REPLICA
 
 
 async def test_a_run_survives_a_controller_crash_after_every_write(world):
-    await start_migration(world, rehearse=True, **RESTORING)
-    found = await reconcile_until(world, "UpToDate", migration_result(0), crash=True)
+    await start_migration(world, **RESTORING)
+    check = migration_result(2, harmless=False)  # as from an image of 0.7
+    found = await reconcile_until(world, "UpToDate", migration_result(0), check=check, crash=True)
 
     tasks = [(job["metadata"]["name"].split("-")[1], task_of(job)) for job in await world.jobs()]
-    assert [name for name, _ in tasks if name != "tend"] == ["backup", "check", "deploy", "probe", "rehearse"]
+    assert [name for name, _ in tasks if name != "tend"] == ["backup", "backup", "check", "deploy", "probe", "rehearse"]
+    assert not any(task.backup.incremental_only for name, task in tasks if name == "backup")
+    steps = " ".join(step["name"] for step in found["status"]["steps"])
+    assert steps == "Check BaseBackup Rehearse StopApplication Backup Deploy StartApplication"
     jobs = dict(tasks)
     assert jobs["backup"].server.prefer == "primary-only"
     assert jobs["rehearse"].rehearse.options.source_digest == jobs["deploy"].migrate.options.source_digest == "d1"
     assert {step["state"] for step in found["status"]["steps"]} == {"done"}
     assert await application_replicas(world) == 2
+
+
+async def test_a_rehearsal_that_cannot_run_never_stops_the_application(world):
+    await start_migration(world, **RESTORING)
+    check = migration_result(2, harmless=False)
+    failed = await reconcile_until(world, "NoRoom", check=check, rehearsal=migration_result(2, "NoRoom"))
+    assert [step["name"] for step in failed["status"]["steps"]] == ["Check", "BaseBackup", "Rehearse"]
+    assert "rehearse: false" in failed["status"]["run"]["error"]["message"]
+
+    await world.kube.patch("Migration", world.namespace, "shop", {"spec": {"rehearse": False}})
+    status = (await reconcile_until(world, "UpToDate", migration_result(0), check=check))["status"]
+    assert "Rehearse" not in [step["name"] for step in status["steps"]]
 
 
 async def test_a_migration_is_ready_on_a_replica_cluster_and_runs_after_its_promotion(world):
@@ -173,26 +191,33 @@ async def test_a_migration_waits_for_the_extensions_of_its_database(world, datab
 
 
 async def test_a_migration_waits_for_a_stalled_database_only_until_its_restart(world):
-    async def stall(message):
-        ready = {"type": "Ready", "status": "False", "reason": "ExtensionUnavailable", "message": message}
+    async def stall(*waiting):
+        ready = {"type": "Ready", "status": "False", "reason": "ExtensionUnavailable", "message": "No extension typo."}
         conditions = [ready | {"lastTransitionTime": "2026-01-01T00:00:00Z"}]
         status = {"status": {"phase": "Stalled", "observedGeneration": 1, "conditions": conditions}}
+        status["status"]["waitingForRestart"] = [extension_subject(name) for name in waiting]
         await world.kube.patch("Database", world.namespace, "app", status, subresource="status")
 
     await start_migration(world, backup={"enabled": False})
     await world.create("Database", "app", {"cluster": "orders", "extensions": [{"name": "typo"}, {"name": "pg_cron"}]})
-    await stall("The image has no extension typo. Waiting for the cluster to restart with the library pg_cron.")
+    await stall("pg_cron")
     await reconcile_until(world, "WaitingForExtensions")
-    await stall("The image has no extension typo.")
+    await stall()
     await reconcile_until(world, "UpToDate", migration_result(0))
 
 
-async def test_a_failed_migration_advises_the_annotation_that_resolves_it(world):
+@pytest.mark.parametrize("rolled_back", [(), ("2_prices",)])
+async def test_a_failed_migration_advises_the_annotation_that_resolves_it(world, rolled_back):
     await start_migration(world, backup={"enabled": False})
-    found = await reconcile_until(world, "MigrationFailed", migration_result(1, "MigrationFailed", ("2_prices",)))
+    result = migration_result(1, "MigrationFailed", ("2_prices",))
+    history = replace(result.migration.history, rolled_back=rolled_back)
+    result = replace(result, migration=replace(result.migration, history=history))
+    await reconcile_until(world, "MigrationFailed", result)
+    found = await reconcile_until(world, "MigrationFailed")  # Now only the status has the history.
     (message,) = (each["message"] for each in found["status"]["conditions"] if each["type"] == "Stalled")
     assert "matriarch.dev/resolve=rolled-back/2_prices" in message
     assert "matriarch.dev/retry" not in message
+    assert ("applied/2_prices" in message) == (not rolled_back)
 
 
 @pytest.mark.parametrize("has_policies", [True, False])

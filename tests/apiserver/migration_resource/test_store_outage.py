@@ -1,13 +1,10 @@
 """A Migration stops the application only if its store works, and keeps it stopped no longer than it must."""
 
-from dataclasses import replace
-
 import pytest
 
 from matriarch.common.reasons import Reason
 from matriarch.decide.migration.advice import RETRY
 from matriarch.decide.objects import rfc3339
-from matriarch.jobs.result import UNKNOWN_TASK
 from tests.apiserver.backup_world import backup_result, failed_result, start_backup, status_and_reason, task_of
 from tests.apiserver.migration_resource.application import application_replicas
 from tests.apiserver.migration_resource.driver import migration_result, reconcile_until, start_migration
@@ -56,13 +53,6 @@ async def test_missing_secret_is_reported_without_a_job(world):
     await world.kube.delete("Secret", world.namespace, "s3")
     await reconcile_until(world, "WaitingForStore")
     assert (await world.jobs("probe"), await application_replicas(world)) == ([], 2)
-
-
-async def test_older_image_migrates_without_a_probe(world):
-    await start_migration(world, **STOPPING)
-    rejected = replace(STORE_DOWN, task=UNKNOWN_TASK, reason=Reason.BAD_SPEC)
-    status = (await reconcile_until(world, "UpToDate", migration_result(0), probe=rejected))["status"]
-    assert "backup" in status
 
 
 @pytest.mark.parametrize("spec", [{}, {**STOPPING, "backup": {"enabled": False}}])

@@ -104,6 +104,7 @@ async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: 
     await restore(world, STORE, "copy")
     await complete_verify_job(world, FILE.format("db"))
     assert (await reconcile(world, "copy"))["spec"] == {"engine": "sqlite", "storage": {"size": "2Gi"}}
+    await reconcile(world, "copy")
     await start_pod(world, "copy")
     assert status_and_reason(await reconcile(world, "copy"), "Ready") == ("False", "Restoring")
     assert await world.kube.get("Secret", world.namespace, "copy-app") is None
@@ -111,6 +112,7 @@ async def test_a_new_cluster_from_a_store_gets_its_secret_after_its_data(world: 
     await world.reconcile("Restore", "undo")
     await world.complete_job((await world.jobs("restore"))[0], RESTORED)
     await world.reconcile("Restore", "undo")
+    await reconcile(world, "copy")
     assert status_and_reason(await reconcile(world, "copy"), "Ready") == ("True", "AllInstancesReady")
     assert await world.kube.get("Secret", world.namespace, "copy-app") is not None
 

@@ -15,13 +15,13 @@ from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.queue import Key
 from matriarch.kube.errors import Invalid
 from tests.apiserver.backup_world import IMAGE, World, status_and_reason
-from tests.apiserver.sqlite_world import SPEC, create_sqlite_cluster, reconcile, require_object, start_pod
+from tests.apiserver.sqlite_world import create_resource, create_sqlite_cluster, reconcile, require_object, start_pod
 
 PVC = "PersistentVolumeClaim"
 
 
 async def test_the_secret_appears_once_the_database_exists(world: World) -> None:
-    await world.create("DatabaseCluster", "notes", SPEC)
+    await create_resource(world)
     cluster = await reconcile(world)
     assert status_and_reason(cluster, "Reconciling") == ("True", "Creating")
     assert cluster_gauges(cluster).gauges["matriarch_cluster_new"] == 1
@@ -47,7 +47,7 @@ async def test_the_report_of_the_pod_reaches_the_status(world: World, tmp_path: 
         threading.Thread(target=server.serve_forever).start()
         try:
             server.report = monitor.poll()
-            await world.create("DatabaseCluster", "notes", SPEC)
+            await create_resource(world)
             await reconcile(world)
             await start_pod(world, ip=address)
             assert (await reconcile(world))["status"]["sqlite"]["sizeBytes"] == path.stat().st_size
@@ -108,7 +108,7 @@ async def test_sqlite_does_not_adopt_a_volume_of_postgresql(world: World) -> Non
     await reconcile(world)
     await start_pod(world)
     await delete_cluster(world)
-    await world.create("DatabaseCluster", "notes", SPEC | {"deletionPolicy": "Delete"})
+    await create_resource(world, deletionPolicy="Delete")
     assert status_and_reason(await reconcile(world), "Stalled") == ("True", "InvalidSpec")
     await delete_cluster(world)
     assert "deletionTimestamp" not in (await require_object(world, PVC, "notes-1"))["metadata"]
@@ -129,7 +129,7 @@ async def test_a_foreign_secret_is_left_alone(world: World) -> None:
     await world.kube.apply(
         {"kind": "Secret", "metadata": {"name": "notes-app", "namespace": world.namespace}}, manager="kubectl"
     )
-    await world.create("DatabaseCluster", "notes", SPEC)
+    await create_resource(world)
     assert status_and_reason(await reconcile(world), "Stalled") == ("True", "NameTaken")
     assert "data" not in await require_object(world, "Secret", "notes-app")
 

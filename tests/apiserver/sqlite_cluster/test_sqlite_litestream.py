@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from matriarch.backup.sqlite.litestream.config import shipping_config
-from matriarch.common.jsonclass import decode
-from matriarch.jobs.litestream import SPEC_VARIABLE, ShippingSpec
+from matriarch.jobs.shipping_spec import SPEC_VARIABLE, ShippingSpec
 from tests.apiserver.backup_world import S3, World, status_and_reason
 from tests.apiserver.sqlite_world import create_sqlite_cluster, reconcile, require_object
 
@@ -57,5 +56,5 @@ async def test_snapshots_are_kept_one_day_longer_than_the_window(
     )
     _, sidecar = (await require_object(world, "Pod", "notes-1"))["spec"]["containers"]
     (spec,) = (variable["value"] for variable in sidecar["env"] if variable["name"] == SPEC_VARIABLE)
-    config = shipping_config(decode(ShippingSpec, json.loads(spec)), Path("socket"))
+    config = shipping_config(msgspec.json.decode(spec, type=ShippingSpec), Path("socket"))
     assert config["snapshot"] == {"interval": "24h", "retention": f"{days * 24}h"}

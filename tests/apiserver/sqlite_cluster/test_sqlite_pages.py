@@ -8,14 +8,15 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.backup import context
 from matriarch.controller.backup.store_maintenance import window_of
 from matriarch.controller.sqlite import gather
-from matriarch.decide.sqlite.litestream import ShippingState
 from matriarch.decide.sqlite.report import Report
-from matriarch.jobs.litestream import ShippedResult
+from matriarch.decide.sqlite.shipping import ShippingState
 from matriarch.jobs.result import Result
-from tests.apiserver.backup_world import S3, World, backup_result, status_and_reason, task_of
+from matriarch.jobs.shipping_spec import ShippedResult
+from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, status_and_reason, task_of
 from tests.apiserver.sqlite_world import create_sqlite_cluster, reconcile, require_object
 
 PAGES = {"method": "pages"}
+DISK = {"name": "disk", "local": {"size": "1Gi"}}
 AZURE = {"name": "main", "azure": {"account": "acme", "container": "backups"}}
 LOCKED = {"name": "main", "s3": S3["s3"] | {"objectLock": {"mode": "Compliance", "days": 30}}}
 STATE = "2026-03-01T02:00:01.234Z"
@@ -64,6 +65,37 @@ async def test_first_pod_has_the_sidecar_and_the_key(world: World, store) -> Non
     changes = world.kube.changes
     await reconcile(world)
     assert world.kube.changes == changes
+
+
+@pytest.mark.parametrize(
+    ("backup", "store", "containers"),
+    [
+        ({"stores": [DISK, S3]}, S3["name"], ["shipping"]),
+        ({"stores": [DISK], "shipping": {}}, "disk", ["shipping"]),
+        ({"stores": [S3], "shipping": {"unencrypted": "i-accept-plaintext-backups"}}, S3["name"], ["litestream"]),
+        ({"stores": [DISK]}, None, []),
+        ({"stores": [S3], "walArchive": {"enabled": False}}, None, []),
+        ({"stores": [S3], "encryption": {"keySecret": {"name": "writer"}}}, None, []),
+    ],
+)
+async def test_new_cluster_ships_pages_to_a_bucket_by_default(world: World, backup, store, containers) -> None:
+    await world.create_store_secret()
+    await world.create("Secret", "writer", stringData={"key": f"x25519-public:{KEY_TEXT}"})
+    await create_sqlite_cluster(world, backup=backup)
+    cluster = await reconcile(world)
+    assert cluster["status"]["sqlite"].get("shipping", {}).get("store") == store
+    pod = await require_object(world, "Pod", "notes-1")
+    assert [container["name"] for container in pod["spec"]["containers"][1:]] == containers
+    assert await finish_base_backups(world) == containers.count("shipping")
+
+
+async def test_cluster_of_an_earlier_release_does_not_begin_to_ship(world: World) -> None:
+    await world.create_store_secret()
+    await create_sqlite_cluster(world, backup={"stores": [S3]})
+    earlier = {"status": {"sqlite": {"shipsByDefault": None, "shipping": None}}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "notes", earlier, subresource="status")
+    assert status_and_reason(await reconcile(world), "Shipping") == ("False", "NotEnabled")
+    assert await finish_base_backups(world) == 0
 
 
 async def test_one_backup_is_taken_each_time_the_chain_lacks_one(world: World, monkeypatch) -> None:

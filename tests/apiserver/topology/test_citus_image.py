@@ -125,12 +125,38 @@ async def test_a_default_image_with_citus_still_gets_updates(world):
     assert await images_in_use(world) == {NEXT_IMAGE}
 
 
-async def test_an_unnamed_engine_is_still_fdw_with_a_warning_until_it_is_named(world):
+async def test_an_unnamed_engine_is_citus(world):
     await world.create(replication={"mode": "sharded"})
+    await settle(world)
+    status = await world.status()
+    assert (status["phase"], status["topology"]["engine"]) == ("Ready", "citus")
+    assert await world.condition("Advice") is None
+    assert await images_in_use(world) == {CITUS_IMAGE}
+
+
+async def test_without_citus_an_unnamed_engine_stalls_until_fdw_is_named(world):
+    upgrade_operator(world, citus_image="")
+    await world.create(replication={"mode": "cluster"})
+    await settle(world)
+    stalled = await world.condition("Stalled")
+    assert (stalled["reason"], "engine: fdw" in stalled["message"]) == ("ExtensionMissing", True)
+    assert list(await members(world)) == ["orders-co"]
+
+    await world.change(replication={"sharded": {"engine": "fdw"}})
+    await settle(world)
+    status = await world.status()
+    assert (status["phase"], status["topology"]["engine"]) == ("Ready", "fdw")
+
+
+async def test_a_recorded_fdw_stays_with_advice_until_it_is_named(world):
+    await world.create(replication={"mode": "sharded", "sharded": {"engine": "fdw"}})
+    await settle(world)
+    await world.change(replication={"sharded": {"engine": None}})  # as 0.7 left it
     await settle(world)
     status = await world.status()
     assert (status["phase"], status["topology"]["engine"]) == ("Ready", "fdw")
     assert (await world.condition("Advice"))["reason"] == "EngineNotNamed"
+    assert await images_in_use(world) == {IMAGE}
 
     await world.change(replication={"sharded": {"engine": "citus"}})
     await world.reconcile()
@@ -149,9 +175,9 @@ async def test_only_the_new_layout_forwards_settings_by_default(world, unlisted,
     assert coordinator["spec"]["parameters"].get("citus.propagate_set_commands") == forwarding
 
 
-async def start_conversion(world, source):
+async def start_conversion(world, source, replication=CITUS):
     """Advance a converting Restore past the check of its backup, and return its status."""
-    target = {"cluster": "orders", "overrides": {"replication": CITUS}}
+    target = {"cluster": "orders", "overrides": {"replication": replication}}
     await create(world, "Restore", "in", {"source": source, "target": target})
     key = Key("Restore", world.namespace, "in")
     await reconcile_restore(key, world.env)
@@ -161,8 +187,9 @@ async def start_conversion(world, source):
     return (await world.get("Restore", "in"))["status"]
 
 
-async def test_a_conversion_restores_its_data_in_the_citus_image(world):
-    await start_conversion(world, {"store": {"s3": S3}})
+@pytest.mark.parametrize("replication", [CITUS, {"mode": "sharded"}])
+async def test_a_conversion_restores_its_data_in_the_citus_image(world, replication):
+    await start_conversion(world, {"store": {"s3": S3}}, replication)
     await world.reconcile()
     assert await images_in_use(world) == {CITUS_IMAGE}
 
@@ -170,9 +197,9 @@ async def test_a_conversion_restores_its_data_in_the_citus_image(world):
 @pytest.mark.parametrize(("default", "reason"), [(IMAGE, "ExtensionMissing"), (OWN_IMAGE, None)])
 async def test_a_conversion_without_citus_fails_before_it_copies_data(world, monkeypatch, default, reason):
     upgrade_operator(world, citus_image="", postgres_images={"17": default})
-    source = SimpleNamespace(cluster=parse(await replace(world, name="old").create()))
+    source = SimpleNamespace(cluster=parse(await replace(world, name="old").create()), place=None)
     monkeypatch.setattr("matriarch.controller.conversion.restore.source_of", AsyncMock(return_value=source))
-    status = await start_conversion(world, {"store": {"s3": S3}})
+    status = await start_conversion(world, {"store": {"s3": S3}}, {"mode": "sharded"})
     assert status.get("error", {}).get("reason") == reason
     assert (await world.get("DatabaseCluster", "orders") is None) == (reason is not None)
 

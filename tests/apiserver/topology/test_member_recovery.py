@@ -229,13 +229,13 @@ async def test_the_store_supplies_a_large_spec_and_the_point_before_a_time(world
 
 
 async def test_a_backup_without_a_record_takes_the_replication_from_the_restore(world, store):
-    await world.create(
-        "Restore", "all", {"source": SOURCE, "target": {"cluster": "copy", "overrides": {"replication": SHARDED}}}
-    )
+    overrides = {"replication": SHARDED, "backup": {"stores": [S3]}}
+    await world.create("Restore", "all", {"source": SOURCE, "target": {"cluster": "copy", "overrides": overrides}})
     await advance_restore(world, store, "all")
     await pass_checks(world, "all-co", "all-s1", "all-s2")
     await advance_restore(world, store, "all")
-    assert (await world.kube.get("DatabaseCluster", world.namespace, "copy"))["spec"]["replication"] == SHARDED
+    spec = (await world.kube.get("DatabaseCluster", world.namespace, "copy"))["spec"]
+    assert (spec["replication"], spec["backup"]["encryption"]) == (SHARDED, {"keySecret": {"name": "key"}})
     assert (await world.kube.get("Restore", world.namespace, "all-s1"))["spec"]["recoveryTarget"] == {"name": "first"}
 
 

@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 import yaml
 from aiohttp import web
@@ -18,7 +19,6 @@ from aiohttp.test_utils import TestClient, TestServer
 from dev.host import PROJECT
 from dev.servers.apiserver import ApiServer
 from matriarch.common import pki
-from matriarch.common.documents import to_document
 from matriarch.kube.client import Object
 from matriarch.kube.config import connection
 from matriarch.reports.activity import Activity, ListedQuery, QueryList, RunningStatement
@@ -66,7 +66,9 @@ class MockMonitor:
             return web.json_response({"reason": "NotFound", "message": "No such route."}, status=404)
         if self.override is not None:
             return self.override
-        return web.json_response(to_document(documents.get(request.path, Inspection("size", ("bytes",), ((1,),)))))
+        return web.json_response(
+            msgspec.to_builtins(documents.get(request.path, Inspection("size", ("bytes",), ((1,),))))
+        )
 
 
 @dataclass(frozen=True)

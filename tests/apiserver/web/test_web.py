@@ -261,7 +261,7 @@ async def test_command_line_accepts_the_same_backup_ids(world: World, api_server
     arguments = (
         "restore",
         "orders",
-        "--from",
+        "--backup",
         "backup-2024-01-15-123456",
         "--as",
         "copy",

@@ -7,10 +7,10 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
 from aiohttp import web
 
 from matriarch.common import pki
-from matriarch.common.documents import to_document
 from matriarch.controller import cancel
 from matriarch.controller.queue import Key
 from matriarch.kube import cancel_requests
@@ -157,7 +157,7 @@ async def test_only_a_valid_monitor_response_is_forwarded(api: Api) -> None:
         web.Response(text="<html>private</html>"),
         web.json_response({"private": 1}),
         web.Response(status=302, headers={"Location": "/private"}),
-        web.json_response(to_document(replace(REPORT, notes=("private" * MAX_RESPONSE,)))),
+        web.json_response(msgspec.to_builtins(replace(REPORT, notes=("private" * MAX_RESPONSE,)))),
     ):
         api.monitor.override = response
         api.monitor.requests.clear()

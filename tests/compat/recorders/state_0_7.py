@@ -10,6 +10,7 @@ The projects are recorded and tested at the path of `MountedProject`.
 from __future__ import annotations
 
 import os
+import shutil
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -18,8 +19,6 @@ from dev.clients.kubectl import wait
 from tests.compat import sqlite
 from tests.compat.mounted_project import MountedProject
 from tests.compat.postgres import DATABASE, Server, workspace
-from tests.compat.recorders.projects import write_files
-from tests.compat.recorders.servers import create_server, save
 from tests.compat.release import V0_3_SECOND, Checkout, Release
 
 # However old the recording gets, `serve` must neither expire it nor make up for a missed backup.
@@ -38,6 +37,13 @@ INSERT INTO note VALUES (1, 'in the base backup');
 """
 POSTGRESQL_CHANGES = ("INSERT INTO note VALUES (2, 'earlier')", "INSERT INTO note VALUES (3, 'newest')")
 ROWS = "SELECT * FROM note ORDER BY id"
+SETTINGS = (
+    "listen_addresses = ''",
+    "autovacuum = off",
+    "wal_level = logical",
+    "wal_recycle = off",
+    "wal_retrieve_retry_interval = 100ms",
+)
 
 
 def record(release: Release, checkout: Checkout) -> dict[str, Any]:
@@ -118,3 +124,26 @@ def record_results(project: MountedProject) -> dict[str, Any]:
 
 def problems(assessment: dict[str, Any]) -> list[str]:
     return sorted(f"{problem['type']}: {problem['reason']}" for problem in assessment["problems"])
+
+
+def write_files(project: Path, files: dict[str, str]) -> Path:
+    for name, text in files.items():
+        (project / name).parent.mkdir(parents=True, exist_ok=True)
+        (project / name).write_text(text)
+    return project
+
+
+def create_server(data: Path, schema: str) -> Server:
+    server = Server(data).create()
+    server.configure(*SETTINGS)
+    with server.running():
+        server.sql(f"CREATE ROLE app LOGIN; CREATE DATABASE {DATABASE} OWNER app STRATEGY file_copy", "postgres")
+        server.sql(schema)
+        server.sql("SELECT pg_switch_wal()")  # The shutdown then removes initdb's large segment.
+    return server
+
+
+def save(server: Server, destination: Path) -> None:
+    """Copy a stopped server, without the settings that name paths."""
+    shutil.copytree(server.data, destination, ignore=shutil.ignore_patterns("postgresql.conf", "postmaster.opts"))
+    Server(destination).configure(*SETTINGS)

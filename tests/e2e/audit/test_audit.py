@@ -33,14 +33,10 @@ def test_a_default_cluster_lacks_only_a_network_policy_and_planted_weaknesses_ar
         return all("StorageClass" in line for line in result["notChecked"]) and result
 
     first = wait("the monitor", complete_audit, timeout=90, poll=2)
-    assert [finding["id"] for finding in first["findings"]] == ["missing-network-policy", "unchecked-secret-references"]
+    assert [finding["id"] for finding in first["findings"]] == ["missing-network-policy"]
 
     database.execute("CREATE TABLE cards (); GRANT SELECT ON cards TO PUBLIC")
     with pytest.raises(asyncpg.InvalidPasswordError):
         replace(database, uri=database.uri.replace(password, "mistyped")).value("SELECT 1")
     kubectl.apply(PROJECT / "manifests/samples/network-policy.yaml", namespace=namespace)
-    assert [finding["id"] for finding in audit()["findings"]] == [
-        "public-grant",
-        "unchecked-secret-references",
-        "failed-logins",
-    ]
+    assert [finding["id"] for finding in audit()["findings"]] == ["public-grant", "failed-logins"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import uuid
 from contextlib import suppress
 from dataclasses import replace
@@ -89,7 +88,7 @@ def test_the_same_manifests_bring_the_data_back(kube_cluster: KubeCluster, shop:
     manifests = [
         credentials,
         core_object("ConfigMap", "schema", data=SCHEMA),
-        cluster_manifest("shop", instances=2, backup=backup, bootstrap={"fromStore": "IfPresent"}),
+        cluster_manifest("shop", instances=2, backup=backup),
         resource(
             "BackupSchedule",
             "yearly",
@@ -117,9 +116,3 @@ def test_the_same_manifests_bring_the_data_back(kube_cluster: KubeCluster, shop:
     lose_namespace(shop)  # before any scheduled backup
     kubectl.apply(key, *manifests, namespace=namespace)
     check_application(shop, "physical", [1, 2])
-
-    folder = f"{namespace}/shop-{shop.status()['systemIdentifier']}"
-    lose_namespace(shop)
-    kubectl.apply(key, credentials, cluster_manifest("shop", instances=1, backup=backup), namespace=namespace)
-    found = wait_condition(shop, "PredecessorFound", "NotRestored", timeout=TIMEOUT)
-    assert set(re.findall(rf"{namespace}/shop-\d+", found["message"])) == {folder}

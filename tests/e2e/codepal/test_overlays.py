@@ -96,9 +96,10 @@ def test_overlay_becomes_healthy(overlay, start, kube_cluster, kubectl, operator
     objects = render(kubectl, overlay)
     only(objects, "Deployment")["spec"]["template"]["spec"]["containers"][0]["image"] = postgres_image(operator)
     only(objects, "MaintenanceSchedule")["spec"]["window"] = maintenance_window(is_open=False)
+    cluster = Cluster(kubectl, namespace, "codepal")
     if overlay == "production":
         add_bucket(objects, kube_cluster.s3())
-    cluster = Cluster(kubectl, namespace, "codepal")
+        cluster.create_key()
 
     start(cluster, objects)
 

@@ -10,12 +10,12 @@ from decimal import Decimal
 from functools import partial
 
 import asyncpg
+import msgspec
 import pytest
 
 from dev.clients.kubectl import Object, condition, has_condition, wait
 from dev.clients.product import API_VERSION, Cluster
 from dev.servers.opensearch import OpenSearch
-from matriarch.common.documents import to_document
 from matriarch.decide.health.cluster import assess_cluster
 from tests.e2e.combined import clients
 from tests.e2e.combined.clients import Sale
@@ -162,7 +162,7 @@ def check_problems(cluster: Cluster, *expected: str) -> Object:
     """Wait until the cluster has exactly these problems, each as `Type/Reason`. Return the assessment of `status`."""
 
     def assessment() -> Object:
-        return to_document(assess_cluster(cluster.get(), datetime.now(UTC)))
+        return msgspec.to_builtins(assess_cluster(cluster.get(), datetime.now(UTC)))
 
     wait(
         f"the problems {expected} in {cluster.namespace}",

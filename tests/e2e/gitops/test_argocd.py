@@ -79,6 +79,7 @@ def test_a_cluster_syncs_without_drift_and_keeps_its_data_when_pruned(
     schedule = resource("BackupSchedule", "nightly", {"cluster": "shop", "cron": "@daily", "immediate": False})
     other = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "other"}}
     cluster = Cluster(kubectl, namespace, "shop")
+    cluster.create_key()
 
     with argocd.running(kubectl, nodes.cluster.gateway_netns, artifacts):
         gitops = GitOps(kubectl, namespace, tmp_path / "repository")

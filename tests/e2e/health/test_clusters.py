@@ -16,13 +16,13 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from dev.clients import dashboard
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster, resource, s3_store
 from dev.clusters.ownership import own_namespace
-from matriarch.common.documents import to_document
 from matriarch.decide.health.cluster import assess_cluster
 from tests.e2e.inside import PodShell, wait_archived
 from tests.e2e.operations import run_drill
@@ -57,7 +57,8 @@ class Database:
         self.store["encryption"] = {"keySecret": {"name": "key"}}
         backup = {"stores": [self.store]}
         if self.is_sqlite:
-            spec = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": backup}
+            only_backups = backup | {"walArchive": {"enabled": False}}
+            spec = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": only_backups}
             self.apply("DatabaseCluster", "shop", spec)
         else:
             self.cluster.apply(instances=1, backup=backup | {"walArchive": {"enabled": True}})
@@ -112,7 +113,7 @@ class Database:
 
     def wait_for(self, expected):
         def assessment():
-            return to_document(assess_cluster(self.cluster.get(), datetime.now(UTC)))
+            return msgspec.to_builtins(assess_cluster(self.cluster.get(), datetime.now(UTC)))
 
         def is_reached():
             current = assessment()

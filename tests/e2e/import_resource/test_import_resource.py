@@ -101,7 +101,7 @@ def shop_at(database):
 def test_a_prisma_shop_goes_to_18_and_back_although_the_worker_is_killed(kubectl, namespace, postgres_18):
     old = Cluster(kubectl, namespace, "old")
     new = Cluster(kubectl, namespace, "new")
-    pooler = {"instances": 1, "resetSessions": True}
+    pooler = {"instances": 1}
     old.apply(instances=2, size="2Gi", pooler={**pooler, "mode": "both"})
     new.apply(instances=1, version="18", pooler=pooler, bootstrap={"database": "shop"})
     old.wait_ready()

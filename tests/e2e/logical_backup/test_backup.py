@@ -108,7 +108,7 @@ def shop(kube_cluster: dev_cluster.KubeCluster, kubectl: Kubectl, operator: Oper
         s3_store("no-bucket", MISSING_BUCKET, server.endpoint, "s3"),
         s3_store("no-secret", BUCKET, server.endpoint, "later", f"{prefix}-later"),
     ]
-    cluster.apply(instances=2, backup={"stores": stores})
+    cluster.apply(instances=2, backup={"stores": stores}, bootstrap={"fromStore": "Never"})
     cluster.wait_ready(timeout=TIMEOUT)
 
     _load_codepal(cluster.database())
@@ -184,7 +184,7 @@ def test_restore_into_a_new_cluster_reproduces_every_table(shop: Shop) -> None:
     assert fingerprints(copy.database()) == before
     assert restore["status"]["verification"]["tables"] == len(before)
     assert restore["status"]["verification"]["amcheck"] == "ok"
-    assert [s["state"] for s in restore["status"]["steps"]] == ["done"] * 5
+    assert [s["state"] for s in restore["status"]["steps"]] == ["done"] * 6
     assert shop.get("secret", "copy-restore-tls") is None, "the superuser's certificate outlived the restore"
     assert condition(copy.get(), "Restoring") == {}
     copy.database().execute("CREATE TABLE works (n int); INSERT INTO works VALUES (1)")

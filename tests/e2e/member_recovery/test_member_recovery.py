@@ -120,7 +120,7 @@ def test_a_shard_is_lost_and_then_the_namespace(request, make_cluster, restore_e
 
     live.kubectl.run("delete", "pvc,pod", "-n", live.namespace, "-l", "matriarch.dev/cluster=shop-s2", "--wait=false")
     wait("the loss", lambda: not has_condition(live.get(), "Available") or None, timeout=TIMEOUT, show=live.describe)
-    command = ("restore", "shop-s2", "--from", "latest", "--in-place", "--yes", "--accept-data-loss")
+    command = ("restore", "shop-s2", "--backup", "latest", "--in-place", "--yes", "--accept-data-loss")
     restored = matriarch(live, *command)
     assert restored.returncode == 0, restored.stderr
     assert ids(live) == list(range(40))
@@ -171,7 +171,7 @@ def test_fdw_returns_to_a_time_after_a_failover_and_before_a_new_shard(make_clus
     insert(live, range(20, 40))
     live.patch({"replication": {"sharded": {"shards": 2}}})
     wait("a point with s2", lambda: live.status()["restorePoints"]["latest"]["segments"].get("s2"), timeout=TIMEOUT)
-    restored = matriarch(live, "restore", "shop", "--from", "latest", "--target-time", target, "--as", "copy")
+    restored = matriarch(live, "restore", "shop", "--backup", "latest", "--target-time", target, "--as", "copy")
     assert restored.returncode == 0, restored.stderr
     copy = Cluster(live.kubectl, live.namespace, "copy")
     assert (ids(copy), copy.get()["spec"]["replication"]["sharded"]["shards"]) == (list(range(20)), 1)

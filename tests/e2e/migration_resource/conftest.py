@@ -16,12 +16,13 @@ def make_shop(kube_cluster, kubectl, namespace):
         keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s3"}, "stringData": keys}
         kubectl.apply(secret, namespace=namespace)
-        backup = {"stores": [s3_store("main", BUCKET, server.endpoint, "s3")]}
+        backup = {"stores": [s3_store("main", BUCKET, server.endpoint, "s3")], "walArchive": {"enabled": False}}
         if spec.get("engine") == "sqlite":
+            Cluster(kubectl, namespace, "shop").create_key()
             manifest = resource("DatabaseCluster", "shop", {"storage": {"size": "1Gi"}, "backup": backup, **spec})
             kubectl.apply(manifest, namespace=namespace)
         else:
-            Cluster(kubectl, namespace, "shop").apply(backup={**backup, "walArchive": {"enabled": False}}, **spec)
+            Cluster(kubectl, namespace, "shop").apply(backup=backup, **spec)
         return Shop(kubectl, namespace, Cluster(kubectl, namespace, "shop"))
 
     return make

@@ -37,7 +37,7 @@ def test_a_migration_is_backed_up_rehearsed_and_deployed(make_shop):
     shop.deploy("UpToDate", files, backup={"enabled": False})
 
     files["002_drop"] = "ALTER TABLE item DROP COLUMN legacy;"
-    status = shop.deploy("UpToDate", files, rehearse=True, allowDestructive=["002_drop"])
+    status = shop.deploy("UpToDate", files, allowDestructive=["002_drop"])
 
     assert step_names(status) == ["Check", "Backup", "Rehearse", "Deploy"]
     assert shop.columns() == {"id", "name"}
@@ -102,7 +102,6 @@ def test_a_failed_command_is_followed_by_a_restore_while_the_application_is_stop
         "tool": "command",
         "command": ["sh", "-c", script],
         "env": [{"name": "MODE", "value": "copy", "secretKeyRef": {"name": "s3", "key": "ACCESS_KEY_ID"}}],
-        "rehearse": True,
         "onFailure": "restore",
         "applicationSelector": {"matchLabels": {"app": "works"}},
     }
@@ -116,9 +115,10 @@ def test_a_failed_command_is_followed_by_a_restore_while_the_application_is_stop
 
     assert step_names(status) == [
         "Check",
+        "BaseBackup",
+        "Rehearse",
         "StopApplication",
         "Backup",
-        "Rehearse",
         "Deploy!",
         "Restore",
         "StartApplication",
@@ -140,7 +140,7 @@ def test_a_backfill_under_row_security_changes_every_row_or_fails(make_shop, app
 
     # PostgreSQL validates these constraints on all rows, whatever the policies.
     files["002_fill"] = "ALTER TABLE item ADD note text; UPDATE item SET note = legacy;"
-    shop.deploy("UpToDate", files, rehearse=True)
+    assert "Rehearse" in step_names(shop.deploy("UpToDate", files))
     shop.cluster.database().execute("ALTER TABLE item ALTER note SET NOT NULL")
 
     def command(statements):
@@ -151,7 +151,7 @@ def test_a_backfill_under_row_security_changes_every_row_or_fails(make_shop, app
     fill = "ALTER TABLE item ADD label text; UPDATE item SET label = legacy"
     shop.deploy("CommandFailed", **command(fill), backup=no_backup)
     lifted = f"ALTER TABLE item NO FORCE ROW LEVEL SECURITY; {fill}; ALTER TABLE item FORCE ROW LEVEL SECURITY"
-    shop.deploy("UpToDate", **command(lifted), rehearse=True)
+    shop.deploy("UpToDate", **command(lifted))
     shop.cluster.database().execute("ALTER TABLE item ALTER label SET NOT NULL")
     assert shop.cluster.database().value("SELECT count(*) FROM item") == 0
     assert shop.cluster.database().value("SELECT count(*) FROM pg_roles WHERE rolname = 'migration_by_matriarch'") == 0
@@ -231,6 +231,7 @@ def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
 
     files |= {"002_note": "ALTER TABLE item ADD note text;", "003_unique": "CREATE UNIQUE INDEX u ON item (name);"}
     status = shop.deploy("MigrationFailed", files, **safeguards)
+    assert "Rehearse" not in step_names(status)  # Both files only add to the schema.
     assert step_names(status)[3:] == ["Deploy!", "Restore", "StartApplication", "Inspect"]
     assert (status["history"]["pending"], status["history"].get("failed")) == (["002_note", "003_unique"], None)
 
@@ -283,7 +284,8 @@ def test_another_database_is_migrated_as_its_owner_and_restored_alone(make_shop)
     shop.deploy("UpToDate", files, database="pr-7", rehearse=True)
 
     files |= {"002_note": "ALTER TABLE item ADD note text;", "003_fail": "SELECT pg_sleep(3); SELECT 1 / 0;"}
-    shop.apply(files, database="pr-7", onFailure="restore", applicationSelector={"matchLabels": {"app": "works"}})
+    safeguards = {"onFailure": "restore", "applicationSelector": {"matchLabels": {"app": "works"}}}
+    shop.apply(files, database="pr-7", rehearse=False, **safeguards)  # The deploy itself must fail.
     shop.wait_until("the deploy", lambda found: found["status"]["run"].get("step") == "Deploy")
     shop.cluster.database().execute("CREATE TABLE later ()")
     status = shop.wait_finished("MigrationFailed")

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import shutil
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,8 +13,10 @@ import pytest
 from dev.clients.kubectl import Kubectl
 from dev.clusters.cluster import Nodes
 from dev.clusters.install import NAMESPACE
+from dev.containers import start_check
 from dev.host import PROJECT, run
 from dev.kubebox.processes import Processes
+from dev.publishing.release import plan, publish
 from dev.servers import registry
 from tests.e2e.codepal.sample import STEPS, new_bucket, user_environment
 from tests.install.local_registry import local_registry
@@ -26,21 +26,14 @@ BLOB_DOWNLOAD = re.compile(r'(?m)^(\S+) .*"GET \S+/blobs/(sha256:\w+).*?" 200 ')
 
 
 @pytest.fixture
-def release(nodes: Nodes, tmp_path: Path) -> Iterator[str]:
+def release(nodes: Nodes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
     """Publish a release, with its files in `tmp_path`/dist, and yield its registry."""
+    # This machine's mirror may have no fixed packages. tests/images/pgdg covers the refusal.
+    monkeypatch.setattr(start_check, "outdated", lambda image: [])
+    monkeypatch.setenv("MATRIARCH_GZIP_LEVEL", "0")
     with local_registry(tmp_path / "registry") as port:
         name = f"localhost:{port}/matriarch"
-        command = (
-            sys.executable,
-            "-m",
-            "dev.publishing.release",
-            "--registry",
-            name,
-            "--out",
-            tmp_path / "dist",
-            "--without-18",
-        )
-        run(*command, cwd=PROJECT, env=os.environ | {"PYTHONPATH": "operator:.", "MATRIARCH_GZIP_LEVEL": "0"})
+        publish(plan(name, postgres_18=False), tmp_path / "dist")
         registry.connect(nodes.cluster, tmp_path / "registry", port)
         registry.remove_preloaded_images(nodes.cluster)
         yield name

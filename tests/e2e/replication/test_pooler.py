@@ -59,6 +59,13 @@ def database(cluster: Cluster, key: str = "pooler-uri") -> Database:
     return Database(uri, cluster.kubectl.resolve(uri))
 
 
+def test_no_client_inherits_a_setting(pooled: Cluster) -> None:
+    for key in ("pooler-uri", "pooler-ro-uri"):
+        database(pooled, key).execute("SET app.tenant = 'ann'")
+        for _ in range(3):
+            assert not database(pooled, key).value("SELECT current_setting('app.tenant', true)")
+
+
 def test_rw_pooler_routes_to_the_primary_and_ro_pooler_to_a_replica(pooled: Cluster) -> None:
     instance_query = "SELECT current_setting('cluster_name')"
     assert database(pooled).value(instance_query) == pooled.primary

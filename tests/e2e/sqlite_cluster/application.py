@@ -8,6 +8,7 @@ import subprocess
 import sys
 import uuid
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -19,6 +20,7 @@ from tests.e2e.codepal.sample import only, render
 
 BUCKET = "e2e-sqlite"
 TIMEOUT = 300.0
+EVERY_SECOND = {"syncIntervalMilliseconds": 1000}
 CONNECT = "import json, os, sys, time, apsw; db = apsw.Connection(os.environ['DATABASE_URL'].removeprefix('file:'))"
 SERVE = f"""{CONNECT}
 import signal; signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
@@ -63,11 +65,27 @@ class Application:
 def create_sqlite_cluster(
     kubectl: Kubectl, namespace: str, store: Object, **spec: object
 ) -> tuple[Cluster, Application]:
-    full_spec = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": {"stores": [store]}, **spec}
-    kubectl.apply(resource("DatabaseCluster", "notes", full_spec), namespace=namespace)
+    only_backups = {"stores": [store], "walArchive": {"enabled": False}}
+    full_spec = {"engine": "sqlite", "storage": {"size": "300Mi"}, "backup": only_backups, **spec}
     cluster = Cluster(kubectl, namespace, "notes")
+    if "local" not in store:
+        cluster.create_key()
+    kubectl.apply(resource("DatabaseCluster", "notes", full_spec), namespace=namespace)
     cluster.wait_ready(timeout=TIMEOUT)
     return cluster, Application(cluster)
+
+
+def wait_shipped(cluster: Cluster) -> str:
+    """Return a time at which the store has every write so far."""
+    now = datetime.now(UTC)
+
+    def shipped() -> str | None:
+        until = cluster.status().get("sqlite", {}).get("shipping", {}).get("shippedUntil")
+        return until if until and datetime.fromisoformat(until) > now else None
+
+    wait("the changes", shipped, timeout=TIMEOUT, show=cluster.describe)
+    assert cluster.status()["recoverableUntil"] >= now.strftime("%Y-%m-%dT%H:%M:%SZ")
+    return datetime.now(UTC).isoformat()
 
 
 def run_to_completion(cluster: Cluster, kind: str, name: str, spec: Object) -> Object:

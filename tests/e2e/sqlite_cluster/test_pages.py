@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-
 import pytest
 
 from dev.clients.kubectl import Kubectl, Object, condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource
-from matriarch.resources.backup import SCHEDULE_LABEL
+from matriarch.decide.backup.record import SCHEDULE_LABEL
 from tests.e2e.codepal.sample import only, render
 from tests.e2e.operations import run_drill
 from tests.e2e.sqlite_cluster.application import (
+    EVERY_SECOND,
     NOTES,
     TIMEOUT,
     Application,
     bucket,
     create_sqlite_cluster,
     run_to_completion,
+    wait_shipped,
 )
 
 __all__ = ["bucket"]
@@ -25,20 +25,6 @@ __all__ = ["bucket"]
 pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
 
 IN_PLACE = {"confirm": "notes", "applicationSelector": {"matchLabels": {"app": "notes"}}}
-EVERY_SECOND = {"syncIntervalMilliseconds": 1000}
-
-
-def wait_shipped(cluster: Cluster) -> str:
-    """Return a time at which the store has every write so far."""
-    now = datetime.now(UTC)
-
-    def shipped() -> str | None:
-        until = cluster.status().get("sqlite", {}).get("shipping", {}).get("shippedUntil")
-        return until if until and datetime.fromisoformat(until) > now else None
-
-    wait("the changes", shipped, timeout=TIMEOUT, show=cluster.describe)
-    assert cluster.status()["recoverableUntil"] >= now.strftime("%Y-%m-%dT%H:%M:%SZ")
-    return datetime.now(UTC).isoformat()
 
 
 def read_copy(kubectl: Kubectl, namespace: str, name: str) -> object:
@@ -49,7 +35,7 @@ def read_copy(kubectl: Kubectl, namespace: str, name: str) -> object:
 
 
 def test_mistake_is_undone_and_a_lost_cluster_comes_back(kubectl: Kubectl, namespace: str, bucket: Object) -> None:
-    backup = {"stores": [bucket], "shipping": {"method": "pages"}}
+    backup = {"stores": [bucket]}
     cluster, application = create_sqlite_cluster(
         kubectl, namespace, bucket, backup=backup, replication=EVERY_SECOND, deletionPolicy="Delete"
     )

@@ -15,7 +15,8 @@ pytestmark = pytest.mark.timeout(850)
 
 
 def test_a_sharded_restore_has_exactly_the_rows_of_its_restore_point(make_cluster):
-    live = make_cluster({"mode": "sharded", "sharded": {"buckets": 4, "tables": [{"name": "item", "key": "id"}]}})
+    sharded = {"engine": "fdw", "buckets": 4, "tables": [{"name": "item", "key": "id"}]}
+    live = make_cluster({"mode": "sharded", "sharded": sharded})
     migrate(live, backup={"enabled": False})
     database = live.database()
     acknowledged = []

@@ -12,9 +12,11 @@ from pathlib import Path
 import pytest
 
 from dev.containers import images, rootfs, start_check
-from dev.host import DevError, succeeds
+from dev.host import PROJECT, DevError, succeeds
+from dev.publishing import release, release_images
 from tests.images.https import serving
 from tests.images.pgdg import repository
+from tests.install.local_registry import local_registry
 from tests.postgres.backup.extensions.samples import COMMON, SAMPLES
 from tests.postgres.major_upgrade.volume import VOLUME, Volume
 
@@ -63,8 +65,42 @@ def test_the_servers_come_from_the_repository_and_the_pins_hold(image: str) -> N
     assert start_check.run_script(image, "grep -rl pgdg /etc/apt; ls -A /tmp") == ""
 
 
-def test_the_release_check_names_what_the_repository_has_not_fixed(image: str) -> None:
-    assert re.findall(r"version 17: (\w+)", "\n".join(start_check.outdated(image))) == ["pglogical", "vector"]
+@pytest.fixture
+def planned(mirror: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[release.Release]:
+    """The release of the README's command, for a local registry."""
+    (command,) = re.findall(r"(?m)^make release (.*)", (PROJECT / "README.md").read_text())
+    variables = dict(word.split("=") for word in command.split())
+    assert variables.keys() == {"REGISTRY", "PACKAGE_SOURCE"}
+    monkeypatch.setenv("MATRIARCH_PACKAGE_SOURCE", variables["PACKAGE_SOURCE"])
+    monkeypatch.setenv("MATRIARCH_GZIP_LEVEL", "0")
+    with local_registry(tmp_path / "registry") as port:
+        plan = release.plan(f"localhost:{port}/matriarch")
+        yield plan
+    for recipe in (plan.recipe("cli"), plan.recipe("postgres")):
+        runtime = f"localhost/matriarch/{recipe.name}-runtime:{images.runtime_tag(recipe, images.base_image())}"
+        succeeds(images.engine(), "rmi", images.image_name(recipe), runtime)
+
+
+def pushed_images(planned: release.Release) -> list[str]:
+    return [name for name in planned.images if release_images.exists(planned.reference(name), plain_http=True)]
+
+
+def test_the_readmes_command_publishes_every_extension(image: str, planned: release.Release, tmp_path: Path) -> None:
+    release.publish(planned, tmp_path / "dist")
+    assert pushed_images(planned) == ["postgres", "operator", "postgres-18", "cli"]
+    packages = start_check.run_script(images.image_name(planned.recipe("postgres")), "dpkg-query --show")
+    assert {f"postgresql-17-{name}" for name in repository.EXTENSIONS} <= set(packages.split())
+
+
+def test_a_known_leak_is_a_warning_in_a_build_and_stops_a_release(
+    planned: release.Release, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("MATRIARCH_PACKAGES", "postgresql-17-pgvector=0.8.0")
+    images.build(planned.recipe("postgres"))
+    assert "CVE-2026-3172" in capsys.readouterr().err
+    with pytest.raises(DevError, match="CVE-2026-3172"):
+        release.publish(planned, tmp_path / "dist")
+    assert pushed_images(planned) == []
 
 
 @pytest.mark.parametrize("version", [17, 18])

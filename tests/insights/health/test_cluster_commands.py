@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
+import msgspec
 import pytest
 
-from matriarch.common.documents import to_document
 from matriarch.postgres.monitoring import TOKEN_HEADER
 from matriarch.reports.forecast import Forecasts
 from matriarch.reports.insights import Finding, History, Inspection, MetricPoint, Report
@@ -32,6 +32,10 @@ REPORT = Report(0, "postgresql", 60, (FINDING,))
 Responses = dict[str, tuple[int, Any]]
 
 
+def as_json(document):
+    return msgspec.json.decode(msgspec.json.encode(document))
+
+
 @pytest.fixture
 def api(tmp_path: Path) -> Iterator[tuple[Responses, dict[str, str]]]:
     """Yield the responses by path, which a test may change, and the command's environment."""
@@ -40,10 +44,13 @@ def api(tmp_path: Path) -> Iterator[tuple[Responses, dict[str, str]]]:
     responses: Responses = {
         CLUSTER: (200, cluster),
         SECRET: (200, {"data": {"token": base64.b64encode(b"insights-token").decode()}}),
-        f"{TLS}/report": (200, to_document(REPORT)),
-        f"{PLAIN}/report": (200, to_document(REPORT.without_query_text())),
-        f"{PLAIN}/history": (200, to_document(History(10, (point,)))),
-        f"{PLAIN}/inspect/size": (200, to_document(Inspection("size", ("name", "sizeBytes"), (("app", 2048),)))),
+        f"{TLS}/report": (200, msgspec.to_builtins(REPORT)),
+        f"{PLAIN}/report": (200, msgspec.to_builtins(REPORT.without_query_text())),
+        f"{PLAIN}/history": (200, msgspec.to_builtins(History(10, (point,)))),
+        f"{PLAIN}/inspect/size": (
+            200,
+            msgspec.to_builtins(Inspection("size", ("name", "sizeBytes"), (("app", 2048),))),
+        ),
         f"{RESOURCES}/backups": (200, {"metadata": {"resourceVersion": "1"}, "items": []}),
         f"{RESOURCES}/restores": FORBIDDEN,
         f"{RESOURCES}/migrations": FORBIDDEN,
@@ -75,7 +82,7 @@ def api(tmp_path: Path) -> Iterator[tuple[Responses, dict[str, str]]]:
 
 
 def test_query_text_is_shown_to_a_caller_who_may_read_the_secret(api):
-    assert json_output("insights", "orders", expect=1, **api[1]) == to_document(REPORT)
+    assert json_output("insights", "orders", expect=1, **api[1]) == as_json(REPORT)
 
 
 @pytest.mark.parametrize(
@@ -94,7 +101,7 @@ def test_other_callers_get_the_report_without_query_text(api, secret, hint):
 def test_a_sqlite_cluster_uses_the_plain_port_even_when_it_is_not_ready(api):
     responses, environment = api
     responses[CLUSTER][1].update(spec={"engine": "sqlite"}, status={"instanceStatuses": [{"name": "orders-2"}]})
-    assert json_output("insights", "orders", expect=1, **environment) == to_document(REPORT.without_query_text())
+    assert json_output("insights", "orders", expect=1, **environment) == as_json(REPORT.without_query_text())
 
 
 @pytest.mark.parametrize(
@@ -115,7 +122,7 @@ def test_inspect(api, response, code, shown):
 
 def test_forecast(api):
     responses, environment = api
-    responses[f"{PLAIN}/forecast"] = 200, to_document(Forecasts(0, findings=(FINDING,)))
+    responses[f"{PLAIN}/forecast"] = 200, as_json(Forecasts(0, findings=(FINDING,)))
     assert json_output("forecast", "orders", expect=1, **environment) == responses[f"{PLAIN}/forecast"][1]
 
 

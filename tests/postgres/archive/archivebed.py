@@ -70,7 +70,7 @@ class Archiver:
     def start(self) -> Archiver:
         with (self.folder / "log").open("ab") as log:
             self.process = subprocess.Popen(
-                [sys.executable, "-m", "matriarch.archive.main"],
+                [sys.executable, "-m", "matriarch.backup.postgresql.wal_archive.main"],
                 env={**os.environ, ENVIRONMENT: self.config.to_json(), "PYTHONPATH": "operator"},
                 stdout=log,
                 stderr=log,

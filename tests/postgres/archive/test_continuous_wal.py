@@ -3,7 +3,8 @@
 import json
 import time
 
-from matriarch.common.jsonclass import decode
+import msgspec
+
 from matriarch.decide.backup.recoverable import ContinuousWal
 from matriarch.postgres.lsn import parse_lsn
 from tests.postgres.archive.archivebed import Archiver, configure_archiving, wait_until
@@ -27,7 +28,7 @@ def test_the_reported_time_follows_the_archived_commits(place, store):
             return json.loads(archiver.request(f"status leads 1 {flushed}"))["continuous"] or {}
 
         wait_until(lambda: report().get("until"), "a recoverable time", within=20)
-        wal = decode(ContinuousWal, report())
+        wal = msgspec.convert(report(), ContinuousWal)
         assert before <= wal.until <= after
         assert wal.place == archiver.store.address + (f" at {store.s3.endpoint}" if store.s3 else "")
     finally:

@@ -264,7 +264,7 @@ def test_killed_recovery_leaves_no_partial_data_directory(world: World) -> None:
     kills = 0
     for _ in range(6):
         job = subprocess.Popen(
-            [sys.executable, "-m", "matriarch.recovery.job"], env=environment, stderr=subprocess.DEVNULL
+            [sys.executable, "-m", "matriarch.backup.job"], env=environment, stderr=subprocess.DEVNULL
         )
         with suppress(subprocess.TimeoutExpired):
             job.wait(random.uniform(0.3, 6))
@@ -330,7 +330,7 @@ def test_killed_in_place_recovery_leaves_existing_data_unchanged(world: World) -
     }
     for _ in range(4):
         job = subprocess.Popen(
-            [sys.executable, "-m", "matriarch.recovery.job"], env=environment, stderr=subprocess.DEVNULL
+            [sys.executable, "-m", "matriarch.backup.job"], env=environment, stderr=subprocess.DEVNULL
         )
         with suppress(subprocess.TimeoutExpired):
             job.wait(random.uniform(0.3, 5))

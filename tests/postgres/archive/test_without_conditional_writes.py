@@ -8,6 +8,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 
+import msgspec
 import pytest
 
 from dev.servers import other_s3
@@ -20,7 +21,6 @@ from matriarch.backup.postgresql.wal_archive.point_records import list_records
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError
-from matriarch.common.jsonclass import encode
 from matriarch.jobs.locate_spec import PointRecord, pack
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.postgres.timeline import WalPosition
@@ -198,7 +198,7 @@ def test_increment_records_drill_and_key_rotation(store, primary, place, cleanup
     # A cluster with members records its restore points, and may repeat that.
     point = PointRecord(name="first", created="2026-03-01T12:00:00.000Z", members=(), spec="{}")
     for _ in range(2):
-        assert archiver.request(f"record {pack(json.dumps(encode(point)))}").startswith("ok")
+        assert archiver.request(f"record {pack(json.dumps(msgspec.to_builtins(point)))}").startswith("ok")
     assert [name.point for name in list_records(archiver.store).values()] == ["first"]
 
     # Only the second idle record covers the target.

@@ -7,15 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from dev.toolchain import conda_environment
 from tests.postgres.continuous.machine import Postgres, Project
-
-
-def _programs(major: int) -> Path:
-    debian = Path(f"/usr/lib/postgresql/{major}/bin")
-    if (debian / "postgres").exists():
-        return debian
-    return conda_environment.ensure("postgresql", f"postgresql={major}") / "bin"
+from tests.support.postgres import programs_of
 
 
 @pytest.fixture
@@ -31,7 +24,7 @@ def new_server(folder):
     servers = []
 
     def start(major: int = 17, settings: str = "", *, has_shop: bool = True) -> Postgres:
-        server = Postgres(_programs(major), folder / f"server-{len(servers)}", settings)
+        server = Postgres(programs_of(major), folder / f"server-{len(servers)}", settings)
         servers.append(server)
         server.start()
         if has_shop:
@@ -55,5 +48,5 @@ def new_project(folder, new_server):
     for project in projects:
         for serve in project.processes:
             serve.stop()
-            print(f"$ matriarch serve\n{serve.log}")
-            assert "Traceback" not in serve.log
+            print(f"$ matriarch serve\n{serve.output}")
+            assert "Traceback" not in serve.output

@@ -12,7 +12,8 @@ import pytest
 from dev.servers import s3
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from tests.postgres.backup.faultproxy import Fault, in_front_of
-from tests.postgres.continuous.machine import bucket_settings, eventually
+from tests.postgres.continuous.machine import eventually
+from tests.support.project import bucket_settings
 from tests.support.small_disk import leave_free, small_disk
 
 SMALL_WAL = "max_wal_size = 64MB"
@@ -108,7 +109,7 @@ def test_failing_store_does_not_fill_the_disk(new_server, new_project, folder):
         assert (server.data / "pg_wal" / unsent).exists()
         server.write_segments(12)
         eventually(lambda: server.segment_files() <= 6, "the slot releases the WAL")
-        eventually(lambda: "max_wal_size" in serve.log, "the failure is reported")
+        eventually(lambda: "max_wal_size" in serve.output, "the failure is reported")
         proxy.clear_faults()
 
         serve.await_event("WalGap")
@@ -135,7 +136,7 @@ def test_restarts_continue_the_archive(new_server, new_project, major):
     second = project.serve()
     project.await_archived(server.add_note(4))
 
-    assert not any(event in second.log for event in ("BaseBackupComplete", "WalGap", "WalDiverged"))
+    assert not any(event in second.output for event in ("BaseBackupComplete", "WalGap", "WalDiverged"))
     project.run("drill", "--query", "SELECT count(*) = 4 FROM note")
 
 
@@ -145,12 +146,12 @@ def test_second_process_waits_and_takes_over(new_server, new_project):
     first = archiving(project)
     second = project.serve(patch="archiver._REFUSED_RETRY_SECONDS = 1.0")
     second.await_event("ContinuousBackupFailed")
-    assert f"process {first.process.pid} " in second.log
+    assert f"process {first.process.pid} " in second.output
     assert len(server.slots()) == 1
 
     first.stop()
     project.await_archived(server.add_note(1))
-    assert "BaseBackupComplete" not in second.log
+    assert "BaseBackupComplete" not in second.output
 
 
 @pytest.mark.parametrize("catches_up", ["no", "keeping the segment", "without the segment"])

@@ -59,11 +59,11 @@ def test_restore_route_skips_base_backups_and_names_the_later_writes(new_server,
     serve.await_event("BaseBackupComplete")
     project.await_archived(server.add_note(2))
 
-    serve.post("/api/database/backup", {"action": "restore", "backupId": "latest"})
+    serve.finish({"action": "restore", "backupId": "latest"})
     serve.await_event("RestoreComplete")
 
     assert server.notes() == [1]
-    assert "--target-time" in serve.log
+    assert "--target-time" in serve.output
 
 
 def test_archive_that_has_stopped_is_a_problem():

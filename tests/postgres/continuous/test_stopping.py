@@ -13,7 +13,8 @@ import pytest
 
 from dev.servers import s3
 from tests.postgres.backup.faultproxy import Fault, in_front_of
-from tests.postgres.continuous.machine import PATIENCE, bucket_settings
+from tests.support.postgres import PATIENCE
+from tests.support.project import bucket_settings
 
 RARE_SWITCHES = "archiver._Connection._is_switch_due = lambda _: False"
 NO_HURRY = f"from matriarch.cli.serve import continuous; continuous.FINISH_SECONDS = {PATIENCE}"
@@ -22,7 +23,7 @@ SLOW_MACHINE = 10.0  # seconds; a process that waits for a silent peer takes at 
 
 
 def stated_time(serve):
-    (line,) = (line for line in serve.log.splitlines() if " LastCommitsNotStored: " in line)
+    (line,) = (line for line in serve.output.splitlines() if " LastCommitsNotStored: " in line)
     return datetime.fromisoformat(re.findall(r"\d{4}-\S+Z", line)[1])
 
 
@@ -38,7 +39,7 @@ def test_planned_move_loses_nothing(new_server, new_project, number):
     serve.process.send_signal(number)
 
     assert serve.process.wait(PATIENCE) == 0
-    assert "LastCommitsStored" in serve.log
+    assert "LastCommitsStored" in serve.output
     assert server.slots() == []
     server.stop()
     other = new_server(15, has_shop=False)

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from matriarch.backup.postgresql.continuous.base_backups import apply_retention, take_base_backup
+from matriarch.backup.postgresql.continuous.base_backups import take_base_backup
 from matriarch.backup.postgresql.continuous.copier import catch_up
 from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
 from matriarch.backup.postgresql.continuous.live_wal import open_live_wal
@@ -16,8 +16,10 @@ from matriarch.backup.postgresql.continuous.recovery_check import find_missing, 
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
+from matriarch.common.progress import ProgressTracker
+from matriarch.local import retention
 from matriarch.repository.catalog import read_catalog
-from matriarch.repository.spec import LocalStore, StoreSpec
+from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.sql.server import Server
 from tests.postgres.archive.archivebed import KEY
@@ -113,10 +115,15 @@ def test_retention_keeps_the_window_and_deletes_what_precedes_it(new_server, new
     asyncio.run(catch_up(login, spec, (KEY,), StopFlag()))
     first_segment = next(read_listing(folder.store).segment_files).name
 
-    assert apply_retention(folder, 1, StopFlag()) == ""
+    def apply_retention():
+        rules = retention.for_base_backups(Retention(days=1, window_days=1))
+        request = retention.Request(store=folder.store, keys=folder.keys, rules=rules)
+        return retention.apply_retention(request, ProgressTracker(), StopFlag()).summary
+
+    assert apply_retention() == ""
     monkeypatch.setattr(LocalDirectory, "now", lambda _: datetime.now(UTC) + timedelta(days=2))
-    assert apply_retention(folder, 1, StopFlag())  # deletes the first base backup, and marks its WAL
-    assert apply_retention(folder, 1, StopFlag())
+    assert apply_retention()  # deletes the first base backup, and marks its WAL
+    assert apply_retention()
 
     bodies = [manifest.body for manifest in read_catalog(folder.store).manifests]
     assert [body.id for body in bodies if body.physical] == [second.id]

@@ -15,7 +15,8 @@ from matriarch.backup.postgresql.continuous.window import restorable_until
 from matriarch.backup.postgresql.wal_archive.unreplayable import Unreplayable, find_unreplayable
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from tests.postgres.archive.archivebed import KEY
-from tests.postgres.continuous.machine import PATIENCE, eventually
+from tests.postgres.continuous.machine import eventually
+from tests.support.postgres import PATIENCE
 
 QUIET = "autovacuum = off\nwal_keep_size = 1GB"
 # As in release 0.7 and in a cluster.
@@ -189,7 +190,7 @@ def test_archive_ends_at_a_tablespace_and_resumes_when_it_is_dropped(new_server,
         assert reasons == ["TablespaceExists"]
         assert until < created
         serve.stop()
-        assert "LastCommitsNotStored" in serve.log
+        assert "LastCommitsNotStored" in serve.output
     stated = restorable_until(project.store(), (KEY,)).isoformat()
     assert copied_notes(project, "at_stated", "--target-time", stated) == [1]
     assert copied_notes(project, "before", "--target-time", before) == [1]
@@ -203,7 +204,7 @@ def test_archive_ends_at_a_tablespace_and_resumes_when_it_is_dropped(new_server,
     project.await_archived(server.add_note(3))
     assert status(project)[0] == []
     assert copied_notes(project, "resumed") == [1, 2, 3]
-    assert serve.log.count("BaseBackupComplete") == 1
+    assert serve.output.count("BaseBackupComplete") == 1
 
 
 def test_minimal_wal_is_a_gap_that_a_base_backup_follows(new_server, new_project):
@@ -213,7 +214,7 @@ def test_minimal_wal_is_a_gap_that_a_base_backup_follows(new_server, new_project
     serve = project.serve()
     serve.await_event("BaseBackupComplete")
     project.await_archived()
-    assert "WalGap" not in serve.log
+    assert "WalGap" not in serve.output
     before = server.add_note(1)
     server.sql("DROP TABLE loaded")
 
@@ -225,7 +226,7 @@ def test_minimal_wal_is_a_gap_that_a_base_backup_follows(new_server, new_project
     assert copied_notes(project, "newest") == [1, 2]
     assert server.sql("SELECT count(*) FROM loaded", database="newest") == ["100000"]
     assert copied_notes(project, "before", "--target-time", before) == [1]
-    assert serve.log.count("BaseBackupComplete") == 2
+    assert serve.output.count("BaseBackupComplete") == 2
 
 
 def test_in_place_tablespace_does_not_interrupt_the_archive(new_server, new_project):
@@ -236,7 +237,7 @@ def test_in_place_tablespace_does_not_interrupt_the_archive(new_server, new_proj
     server.sql("CREATE TABLESPACE inside LOCATION ''; ALTER TABLE note SET TABLESPACE inside")
     project.await_archived(server.add_note(1))
     assert copied_notes(project, "newest") == [1]
-    assert "WalGap" not in serve.log
+    assert "WalGap" not in serve.output
 
 
 def test_base_backup_during_which_a_tablespace_existed_is_taken_again(new_server, new_project):

@@ -10,6 +10,8 @@ import pytest
 from dev.applications.prisma_shop import PrismaShop
 from matriarch.agent.pooler.console import first_login
 from matriarch.cli.standalone.audit import audit_url
+from matriarch.insights.postgresql.own_work import is_workload
+from matriarch.postgres.config.pgbouncer import _RESET
 from tests.postgres.pgpooler import pooler, service, write_settings
 
 __all__ = ["pooler", "service"]
@@ -23,6 +25,10 @@ SCHEMA = """
     GRANT SELECT ON notes TO ann;
     ALTER TABLE notes ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
     CREATE POLICY own ON notes USING (tenant IN (current_setting('app.tenant', true), current_user));
+    CREATE SEQUENCE numbers;
+    CREATE FUNCTION tenant() RETURNS text IMMUTABLE LANGUAGE sql AS $$ SELECT current_setting('app.tenant', true) $$;
+    CREATE FUNCTION planned() RETURNS SETOF text LANGUAGE plpgsql AS $$
+        BEGIN RETURN QUERY SELECT tenant() WHERE tenant() <> ''; END $$;
 """
 AS_ANN = "BEGIN; SET LOCAL app.tenant = 'ann'; {}; COMMIT"
 LEAKS = (  # what one client runs, and how the next one would read its rows
@@ -32,6 +38,18 @@ LEAKS = (  # what one client runs, and how the next one would read its rows
     ("SET ROLE ann", "TABLE notes"),
     (AS_ANN.format("CREATE TEMP TABLE mine AS TABLE notes"), "TABLE mine"),
     (AS_ANN.format("DECLARE held CURSOR WITH HOLD FOR TABLE notes"), "FETCH FIRST FROM held"),
+    (AS_ANN.format("CREATE TEMP TABLE mine AS TABLE notes; SET default_transaction_read_only = on"), "TABLE mine"),
+    (AS_ANN.format("SELECT planned()"), "SELECT planned()"),
+    ("PREPARE mine AS SELECT 'ann'", "EXECUTE mine"),
+    ("LISTEN ann", "SELECT pg_listening_channels()"),
+    ("SELECT nextval('numbers')", "SELECT 'ann' WHERE lastval() > 0"),
+    ("SELECT pg_advisory_lock(1)", "SELECT 'ann' WHERE pg_advisory_unlock(1)"),
+)
+NOT_INHERITED = (
+    asyncpg.UndefinedTableError,
+    asyncpg.InvalidCursorNameError,
+    asyncpg.InvalidSQLStatementNameError,
+    asyncpg.ObjectNotInPrerequisiteStateError,
 )
 
 
@@ -63,7 +81,7 @@ def url(pooler):
 async def visible_tenants(client, query="TABLE notes"):
     try:
         return [tenant for (tenant,) in await client.fetch(query)]
-    except (asyncpg.UndefinedTableError, asyncpg.InvalidCursorNameError):
+    except NOT_INHERITED:
         return []
 
 
@@ -130,6 +148,33 @@ async def test_prepared_statements_and_startup_parameters_keep_working(pooler, r
             assert tuple(await client.fetchrow("SELECT $1::int, current_setting('timezone')", number)) == (number, zone)
 
     await asyncio.gather(*(work(*tenant) for tenant in [("ann", "Asia/Tokyo"), ("bob", "Europe/Oslo")] * 3))
+
+
+async def test_a_time_zone_that_is_set_after_connecting_stays_with_its_client(pooler, reload):
+    await reload(reset=True)
+    first = await pooler.connect(*LOGIN)
+    second = await pooler.connect(*LOGIN)
+    default = await second.fetchval("SHOW timezone")
+    await first.execute("SET TIME ZONE 'Asia/Tokyo'; SET intervalstyle = iso_8601")  # as Django and Rails do
+    for _ in range(2):
+        assert await second.fetchval("SHOW timezone") == default
+        assert await first.fetchval("SHOW timezone") == "Asia/Tokyo"
+        assert await first.fetchval("SELECT interval '1 day'::text") == "P1D"
+
+
+async def test_the_reset_works_on_a_replica(box, pair, service, pooler, reload):
+    service.target = await box.standby(2, pair[0], standby_names="")
+    await reload(reset=True)
+    await pooler.console.query("RECONNECT")
+    client = await pooler.connect(*LOGIN)
+    backend = await client.fetchval("SELECT pg_backend_pid() WHERE pg_is_in_recovery()")
+    await client.execute("SET app.tenant = 'ann'; SET default_transaction_isolation = serializable")
+    assert await visible_tenants(client) == []
+    assert await client.fetchval("SELECT pg_backend_pid()") == backend
+
+
+def test_insights_do_not_list_the_reset_as_the_applications_statements():
+    assert [statement for statement in _RESET.split("; ") if is_workload(statement)] == []
 
 
 async def test_a_prisma_application_keeps_working(pooler, reload):

@@ -195,7 +195,7 @@ def test_a_stop_at_any_moment_leaves_nothing(store: StoreSpec, source: Postgres,
     folder.mkdir()
     environment = job_environment(drill_job_spec(store, folder, backup), tmp_path)
     for pause in (0.0, 0.5, 1.5, 3.0):
-        process = subprocess.Popen([sys.executable, "-m", "matriarch.drill.job"], env=environment)
+        process = subprocess.Popen([sys.executable, "-m", "matriarch.backup.job"], env=environment)
         wait_until_it_writes(folder)
         time.sleep(pause)
         process.send_signal(signal.SIGTERM)
@@ -218,7 +218,7 @@ def test_cli_runs_a_drill_with_local_programs(source: Postgres, tmp_path: Path) 
     backup = make_backup(local_store(place), source)
     work_folder = tmp_path / "room"
     work_folder.mkdir()
-    options = ("--store", str(place), "--folder", str(work_folder))
+    options = ("--store", str(place), "--scratch", str(work_folder))
     output = matriarch("drill", *options, "--query", "SELECT 'app' = current_database()")
     assert backup.body.file in output
     assert "1 query found no fault" in output

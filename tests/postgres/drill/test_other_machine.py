@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.decide.backup.outcome import blames_backup
 from matriarch.jobs.drill_spec import DrillQuery
 from matriarch.jobs.result import Result
 from matriarch.repository import failed_checks
@@ -53,7 +53,7 @@ def rename_locale(server: Postgres, version: str = "NULL", locale: str = "en_US.
 def verdict(store: StoreSpec, backup: OpenedManifest, result: Result) -> Depth | None:
     """Return the depth of the store's record. The controller must agree with it."""
     failure = failed_checks.read_failure(open_store(store), backup.manifest)
-    assert (not result.ok and blames_backup(result.reason, result.message)) == (failure is not None), result.message
+    assert replace(result, message="Reworded.").shows_bad_backup() == (failure is not None), result.message
     return failure and failure.depth
 
 

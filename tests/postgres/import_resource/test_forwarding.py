@@ -57,7 +57,7 @@ async def router_for(target, tmp_path):
 
 
 async def test_clients_switch_sides_without_an_error(source, target, route, router_for):
-    async with pooler_pod(target) as first, pooler_pod(target, route, reset=True) as second:
+    async with pooler_pod(target, reset=False) as first, pooler_pod(target, route) as second:
         clients = [await pod.connect() for pod in (first, second) * 2]
         probes = [await first.connect(), await second.connect()]
         other = await first.connect(database="postgres")

@@ -5,12 +5,12 @@ import base64
 import json
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from matriarch.agent.pooler import main as pooler
-from matriarch.common.documents import to_document
 from matriarch.online_import.worker import __main__ as worker
 from matriarch.postgres.import_route import ROUTE_KEY, Route
 from tests.postgres.pgbox import eventually
@@ -22,7 +22,7 @@ ROUTE = Route("app", "postgresql://app@db.invalid/shop", "", "app")
 async def requested(tmp_path, monkeypatch):
     """The paths that the slow server has received."""
     paths = []
-    route = base64.b64encode(json.dumps(to_document(ROUTE)).encode()).decode()
+    route = base64.b64encode(json.dumps(msgspec.to_builtins(ROUTE)).encode()).decode()
 
     async def respond(request):
         paths.append(request.path)

@@ -208,7 +208,7 @@ def test_the_manuals_query_repairs_an_upgrade_that_kept_the_indexes(volume):
     volume.image.run(["python", "-c", script], data=volume.path, timeout=300)
     stale = volume.sql(INDEX_SCANS, version=18, directory=NEW)
     assert all(int(found) < int(rows) for found, rows in zip(stale, ALL_ROWS, strict=True)), stale
-    page = (Path(__file__).parents[3] / "docs/cluster/upgrading.md").read_text()
+    page = (Path(__file__).parents[3] / "CHANGELOG.md").read_text()
     (query,) = re.findall(r"```sql([^`]*REINDEX[^`]*)```", page)
     assert volume.sql(query + INDEX_SCANS, version=18, directory=NEW) == ALL_ROWS
 

@@ -42,7 +42,7 @@ class Volume:
             namespace="prod", name="orders", uid="1", system_identifier=system or system_identifier
         )
         environment = {"MATRIARCH_JOB": JobSpec(task="upgrade", cluster=cluster, upgrade=task).to_json()}
-        command = self.image.command(["python", "-m", "matriarch.recovery.job"], data=self.path, env=environment)
+        command = self.image.command(["python", "-m", "matriarch.backup.job"], data=self.path, env=environment)
         before = self.digest()
         output = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=300, check=False).stdout
         assert self.digest() == before, "the old data was modified"

@@ -14,10 +14,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
+import msgspec
 from prometheus_client.parser import text_string_to_metric_families
 
 import matriarch
-from matriarch.common.documents import to_document
 from matriarch.postgres.monitoring import MonitorConfig
 from tests.postgres.pgbox import eventually
 
@@ -61,7 +61,7 @@ class Monitor:
 
     def configure(self, **changes) -> None:
         self.config = replace(self.config, **changes)
-        self.file.with_suffix(".new").write_text(json.dumps(to_document(self.config)))
+        self.file.with_suffix(".new").write_text(json.dumps(msgspec.to_builtins(self.config)))
         self.file.with_suffix(".new").rename(self.file)
 
     def stop(self) -> None:

@@ -34,7 +34,7 @@ class Databases:
 
     @property
     def command(self):
-        return [sys.executable, "-m", "matriarch.cli.main", "move", "--from", f"file:{self.path}", "--to", self.url]
+        return [sys.executable, "-m", "matriarch.cli.main", "move", "--url", f"file:{self.path}", "--to", self.url]
 
     def start(self, *arguments):
         command = [*self.command, *map(str, arguments)]

@@ -85,7 +85,7 @@ def test_only_missing_tables_are_created(databases):
 
 def test_a_check_or_a_failed_move_creates_nothing(databases):
     databases.sqlite(LIBRARY)
-    assert databases.move("--create-schema", "--check")["outcome"] == "CheckPassed"
+    assert databases.move("--create-schema", "--dry-run")["outcome"] == "CheckPassed"
     databases.sqlite("UPDATE Reader SET Mentor = 7, Born = 631152000 WHERE ReaderID = 2")
     problems = databases.move("--create-schema", exit_code=1)["problems"]
     assert summarize_findings(problems) == {("Orphan", "Reader", "Mentor", 2), ("AmbiguousUnit", "Reader", "Born", 2)}

@@ -24,7 +24,7 @@ def test_a_damaged_table_is_refused_until_it_is_skipped(databases, damage):
         data[LEAF : LEAF + PAGE] = data[LEAF - PAGE : LEAF]
     databases.path.write_bytes(data)
 
-    for options in ([], ["--check"]):
+    for options in ([], ["--dry-run"]):
         assert "[Corrupt]" in databases.run("--create-schema", *options, exit_code=1)[1]
     assert databases.postgres("SELECT to_regclass('events')") == [(None,)]
     assert databases.move("--create-schema", "--skip", "events")["verified"]

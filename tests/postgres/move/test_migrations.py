@@ -62,7 +62,7 @@ def test_seeded_rows_are_kept_if_equal_and_otherwise_need_replace(databases, tmp
 def test_no_schema_is_created_by_a_check_for_a_missing_source_or_from_the_sqlite_history(databases):
     assert "[DatabaseNotFound]" in databases.run("--migrations", schema.MIGRATIONS, exit_code=3)[1]
     databases.sqlite("CREATE TABLE t (id)")
-    assert "[SchemaMissing]" in databases.run("--migrations", schema.MIGRATIONS, "--check", exit_code=1)[1]
+    assert "[SchemaMissing]" in databases.run("--migrations", schema.MIGRATIONS, "--dry-run", exit_code=1)[1]
     assert "[WrongProvider]" in databases.run("--migrations", sqlite.MIGRATIONS, exit_code=1)[1]
     assert databases.postgres("SELECT FROM pg_tables WHERE schemaname = 'public'") == []
 

@@ -78,7 +78,7 @@ def test_the_tables_of_litestream_and_of_the_sql_runner_are_left_out(roles):
 
 
 def test_check_writes_nothing(roles):
-    assert roles.move("--check")["outcome"] == "CheckPassed"
+    assert roles.move("--dry-run")["outcome"] == "CheckPassed"
     assert roles.postgres("SELECT count(*), nextval('role_id_seq') FROM role") == [(0, 1)]
 
 
@@ -176,10 +176,10 @@ def test_the_schema_of_the_url_is_used_and_names_stay_names(databases):
 
 def test_bad_arguments_are_refused(roles, tmp_path):
     (tmp_path / "text.db").write_text("This is not a database. " * 10)
-    assert "[DatabaseNotFound]" in roles.run("--from", f"file:{tmp_path}/missing.db", exit_code=3)[1]
-    roles.run("--from", f"file:{tmp_path}/text.db", exit_code=2)
+    assert "[DatabaseNotFound]" in roles.run("--url", f"file:{tmp_path}/missing.db", exit_code=3)[1]
+    roles.run("--url", f"file:{tmp_path}/text.db", exit_code=2)
     (tmp_path / "empty.db").touch()
-    roles.run("--from", f"file:{tmp_path}/empty.db", exit_code=2)
+    roles.run("--url", f"file:{tmp_path}/empty.db", exit_code=2)
     roles.run("--to", "file:./other.db", exit_code=2)
     roles.run("--report", roles.path, exit_code=2)
     roles.run("--report", tmp_path / "missing" / "report", exit_code=2)

@@ -152,7 +152,7 @@ def test_local_times_are_read_in_the_stated_zone(databases):
     databases.sqlite("""CREATE TABLE t (at);
         INSERT INTO t VALUES ('2024-10-27 01:30'), ('2024-10-27 02:30'), ('2024-10-27 01:30Z'), ('2024-10-27 03:30')""")
     databases.postgres("CREATE TABLE t (at timestamptz)")
-    assert summarize_findings(databases.move("--check")["notices"]) == {("AssumedUtc", "t", "at")}
+    assert summarize_findings(databases.move("--dry-run")["notices"]) == {("AssumedUtc", "t", "at")}
     problems = databases.move("--time-zone", "Europe/Berlin", exit_code=1)["problems"]
     assert summarize_findings(problems) == {("LostPrecision", "t", "at", 2)}
 
@@ -171,7 +171,7 @@ def test_times_whose_default_is_local_need_a_zone(databases):
     assert summarize_findings(databases.move(exit_code=1)["problems"]) == {("UnknownTimeZone", "t", "at")}
     assert databases.postgres("TABLE t") == []
 
-    databases.move("--check", "--time-zone", "UTC")
+    databases.move("--dry-run", "--time-zone", "UTC")
     databases.move("--time-zone", "Europe/Berlin")
 
     assert databases.postgres("SELECT at FROM t") == [(datetime(2024, 1, 1, hour, tzinfo=UTC),) for hour in (12, 13)]

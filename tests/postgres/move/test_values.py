@@ -177,7 +177,7 @@ def test_the_terminal_is_bounded_the_report_is_complete_and_neither_shows_a_valu
     databases.postgres("CREATE TABLE t (id integer, token varchar(3))")
     report = tmp_path / "report.jsonl"
 
-    output, errors = databases.run("--check", "--report", report, exit_code=1)
+    output, errors = databases.run("--dry-run", "--report", report, exit_code=1)
 
     assert len(output.splitlines()) < 20
     assert "id=20000" in output

@@ -182,7 +182,7 @@ class Pair:
         module = ["tests.postgres.online_import.killed", kill_after] if kill_after else ["matriarch.cli.main"]
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", *module, "import", *arguments),
-            *("--from", self.source.url(), "--to", self.target.url()),
+            *("--url", self.source.url(), "--to", self.target.url()),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

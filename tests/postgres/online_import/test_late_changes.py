@@ -5,6 +5,7 @@ import asyncio
 import asyncpg
 import pytest
 
+from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.online_import.model import DIFFERS
 from tests.postgres.backup.bed import local_store, make_backup, restore_backup
@@ -121,6 +122,26 @@ async def test_reopening_by_hand_issues_no_id_twice(pair, login):
     assert await pair.source.column('SELECT t::text FROM "Odd %" t ORDER BY n') == ["(-1,1)", "(-3,2)"]
     assert await pair.source.replication_objects() == []
     assert await pair.source.column("TABLE pg_db_role_setting") == []
+
+
+async def test_a_rollback_waits_until_it_can_set_every_sequence_that_was_used(pair):
+    source = pair.source
+    await source.execute(
+        "CREATE SEQUENCE invoice; CREATE SEQUENCE idle; GRANT USAGE, SELECT ON invoice, idle TO admin", "postgres"
+    )
+    await pair.importer().start()
+    await pair.importer().cutover()
+    assert await pair.target.column("SELECT nextval('invoice')") == [1]
+
+    with pytest.raises(Refused) as caught:
+        await pair.importer().rollback()
+    assert caught.value.reason == DIFFERS
+    assert (await source.is_writable(), await pair.target.is_writable()) == (False, True)
+
+    for side in (source, pair.target):
+        await side.execute("GRANT UPDATE ON invoice TO admin", "postgres")
+    await pair.importer().rollback()
+    assert await source.column("SELECT nextval('invoice')") == [2]
 
 
 async def test_a_restored_copy_of_the_closed_side_is_reported_and_can_be_reopened(pair, server, tmp_path):

@@ -42,12 +42,11 @@ async def test_the_advised_search_path_works(pair):
 
 
 async def test_a_failed_start_shows_in_the_status(pair):
-    assert (
-        await refusal_reason(pair.importer(source_conninfo=f"host={pair.source.server.folder} port=1").start())
-        == FAILED
-    )
-    (problem,) = (await pair.importer().status()).problems
-    assert (problem.reason, "--from-peer" in problem.message) == (FAILED, True)
+    unreachable = f"host={pair.source.server.folder} port=1"
+    for kind in (None, "Database"):  # Only the command has the flag.
+        assert await refusal_reason(pair.importer(source_conninfo=unreachable, target_kind=kind).start()) == FAILED
+        (problem,) = (await pair.importer().status()).problems
+        assert (problem.reason, "--from-peer" in problem.message) == (FAILED, kind is None)
     assert (await pair.importer().start()).problems == ()
     await pair.importer().verify()
     assert not [line for line in pair.source.dump("-npublic") if "matriarch" in line]

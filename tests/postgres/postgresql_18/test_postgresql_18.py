@@ -143,14 +143,14 @@ def test_the_image_drills_and_recovers_backups_of_17(image: rootfs.Rootfs, sourc
         (tmp_path / name).mkdir()
     for backup in (physical, logical):
         result = run_job(
-            image, "matriarch.drill.job", drill_job_spec(mounted_store, Path("/tmp/job/drill"), backup), tmp_path
+            image, "matriarch.backup.job", drill_job_spec(mounted_store, Path("/tmp/job/drill"), backup), tmp_path
         )
         assert result.drill.backup_id == backup.body.id
     task = RecoverTask(
         backup=physical.body.file, restore_id=str(uuid.uuid4()), volume="/tmp/job/volume", moment=RecoveryTarget()
     )
     spec = JobSpec(task="recover", cluster=CLUSTER, store=mounted_store, keys=("k",), recover=task)
-    result = run_job(image, "matriarch.recovery.job", spec, tmp_path)
+    result = run_job(image, "matriarch.backup.job", spec, tmp_path)
     assert result.recover.system_identifier != physical.body.origin.system_identifier
     assert (tmp_path / "volume/pgdata/PG_VERSION").read_text() == f"{physical.body.origin.major}\n"
 

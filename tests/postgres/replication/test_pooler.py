@@ -131,6 +131,30 @@ async def test_a_pause_waits_for_transactions_no_longer_than_its_limit(pooler: P
     assert await client.fetchval("SELECT count(*) FROM t") == 1
 
 
+async def test_a_pause_during_a_server_login_fails_no_later_query(
+    service: Service, pooler: Pooler, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A client whose last connection is still being reset starts such a login."""
+
+    async def is_logging_in() -> bool:
+        return any(server["state"] == "new" for server in await pooler.servers())
+
+    async def is_resumed() -> bool:
+        return {"key": "paused", "value": "no"} in await pooler.console.query("SHOW STATE")
+
+    monkeypatch.setattr("matriarch.agent.pooler.console.LOGIN_POLLS", 3000)
+    first = await pooler.connect()
+    second = await pooler.connect()
+    service.delay = 1.0
+    await pooler.console.query("RECONNECT app")
+    waiting = asyncio.create_task(first.fetchval("SELECT 1"))
+    await eventually(is_logging_in, "a login starts")
+    assert await pooler.gate.pause(60.0)
+    pooler.gate.resume()
+    await eventually(is_resumed, "the pause ends")
+    assert (await second.fetchval("SELECT 2"), await waiting) == (2, 1)
+
+
 async def test_cancelled_switchover_aborts_no_transaction(pair: tuple[Member, Member], pooler: Pooler) -> None:
     """The write Service is moved to the switchover target early, and then moved back."""
     one, two = pair
@@ -285,6 +309,7 @@ async def pod(
         connect=30_000,
         idle=30_000,
         lifetime=3_600_000,
+        reset=True,
     )
     text = render(pool, socket_dir="/run/matriarch", tls_folder="/etc/matriarch/tls")
     (folders["settings"] / "pgbouncer-rw.ini").write_text(text.replace("listen_addr = *", "listen_addr = 127.0.0.60"))

@@ -1,4 +1,4 @@
-"""PgBouncer shares prepared statements between clients, so a new client can inherit one from before a migration."""
+"""Without the reset, clients share prepared statements, so a new client can inherit one from before a migration."""
 
 import asyncio
 from unittest.mock import Mock
@@ -7,13 +7,14 @@ import asyncpg
 import pytest
 
 from matriarch.agent.pooler import main
+from matriarch.agent.pooler.console import first_login
 from matriarch.postgres.config.pgbouncer import SCHEMA_REVISION
-from tests.postgres.pgpooler import pair, pooler, service
+from tests.postgres.pgpooler import pair, pooler, service, write_settings
 
 __all__ = ["pair", "pooler", "service"]
 
 
-async def test_a_changed_result_type_fails_only_until_the_deploy_is_announced(pooler, pair, monkeypatch):
+async def test_a_changed_result_type_fails_only_until_the_deploy_is_announced(pooler, pair, service, monkeypatch):
     async def read():
         client = await pooler.connect()
         return await client.fetch("SELECT i FROM t")
@@ -25,6 +26,13 @@ async def test_a_changed_result_type_fails_only_until_the_deploy_is_announced(po
             await read()
         yield "MODIFIED", {"metadata": {"annotations": {SCHEMA_REVISION: "shop/2"}}}
 
+    await read()
+    await pair[0].sql("ALTER TABLE t ALTER i TYPE numeric")
+    assert await read() == [], "the reset leaves no statement behind"
+
+    write_settings(pooler.folder, pooler.port, service, "transaction", reset=False, size=1)
+    await pooler.console.query("RELOAD")
+    await first_login(pooler.folder / f".s.PGSQL.{pooler.port}")  # The reload may have interrupted a server login.
     await read()
     await pair[0].sql("ALTER TABLE t ALTER i TYPE bigint")
 

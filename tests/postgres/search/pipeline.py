@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 
 import asyncpg
+import msgspec
 
 from dev.machine.ports import free_port
 from dev.servers.opensearch import OpenSearch
-from matriarch.common.documents import from_document, to_document
 from matriarch.search import publication
 from matriarch.search.config import Config, Report, Source
 from matriarch.search.mappings import mapped_types
@@ -52,7 +52,7 @@ class WorkerProcess:
     def report(self) -> Report:
         assert self.process.poll() is None, "the worker has crashed"
         with suppress(OSError), urllib.request.urlopen(f"http://127.0.0.1:{self.port}/status", timeout=10) as response:
-            return from_document(Report, json.load(response))
+            return msgspec.convert(json.load(response), Report)
         return Report()
 
     async def wait_reason(self, *reasons: str) -> None:
@@ -110,7 +110,7 @@ class Pipeline:
             self.server.box.ca.issue(login, folder)
             (folder / f"{name}.pem").write_text((folder / "tls.crt").read_text() + (folder / "tls.key").read_text())
         config = Config(self.source, "127.0.0.1", self.url, self.index, self.definition, self.server.box.port)
-        (folder / "config.json").write_text(json.dumps(to_document(config)))
+        (folder / "config.json").write_text(json.dumps(msgspec.to_builtins(config)))
         self.workers.append(WorkerProcess(self.folder, self.log, delete=delete))
         return self.worker
 

@@ -48,7 +48,7 @@ def test_every_table_of_a_backup_arrives_in_an_empty_database(
         "app",
         "--into-schema",
         "old",
-        "--folder",
+        "--scratch",
         tmp_path / "scratch",
         *(f"--table={name}" for name in names),
     )

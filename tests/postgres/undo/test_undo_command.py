@@ -73,7 +73,7 @@ def test_a_table_without_a_key_is_refused_or_left_out(site, tmp_path):
     assert str(xid) in matriarch(site, "--since", "1m", "--limit", 500).stdout
     refused = matriarch(site, "--transaction", xid, "--apply", code=1).stderr
     assert all(word in refused for word in ("public.outbox", "restore --table", "CannotUndo"))
-    matriarch(site, "--transaction", xid, "--apply", "--skip-table", "outbox", "--folder", tmp_path)
+    matriarch(site, "--transaction", xid, "--apply", "--skip-table", "outbox", "--scratch", tmp_path)
     assert site.rows() == before | {"outbox": ["(1)"]}
 
 

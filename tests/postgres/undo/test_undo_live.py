@@ -61,7 +61,6 @@ def test_each_conflict_is_reported_and_skipped_with_what_depends_on_it(site):
         *(f"queue {n} DependsOnSkipped" for n in range(2, 301)),
     }
     assert (result.reverted, result.unchanged) == (9, 2)
-    assert "toys_id_seq" in result.warnings[0]
     assert site.rows() == {
         "parents": [row for row in damaged["parents"] if row != "(8,)"],
         "children": ["(3,3)", "(4,4)", "(5,5)", "(6,6)"],
@@ -236,3 +235,14 @@ def test_a_connection_that_is_lost_before_and_after_the_commit(site, monkeypatch
     result = site.undo(xid)
     assert (result.outcome, result.reverted, arrives) == ("Applied", 10, [])
     assert site.rows() == before
+
+
+def test_a_sequence_that_was_set_back_continues_after_the_restored_rows(site):
+    site.create("CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t VALUES (DEFAULT), (DEFAULT), (2147483647)")
+    xid = site.commit("DELETE FROM t")
+    site.commit("ALTER SEQUENCE t_id_seq RESTART")
+
+    result = site.undo(xid)
+
+    site.commit("INSERT INTO t DEFAULT VALUES")
+    assert (result.warnings, sorted(site.rows()["t"])) == ((), ["(1)", "(2)", "(2147483647)", "(3)"])

@@ -51,7 +51,7 @@ def test_companions_exclude_postgres_and_pause() -> None:
     matriarch_processes = [
         Process(1, 1, 0, "python", "python -m matriarch.agent.supervisor"),
         Process(2, 2, 1, "python", "/usr/bin/python3 -m matriarch.agent.main"),
-        Process(5, 5, 2, "python", "python -m matriarch.archive.main"),
+        Process(5, 5, 2, "python", "python -m matriarch.backup.postgresql.wal_archive.main"),
         Process(6, 6, 2, "python", "python -m matriarch.monitor"),
     ]
     other = [Process(3, 3, 1, "postgres", "postgres: orders-1: matriarch.agent"), Process(4, 1, 0, "pause", "/pause")]

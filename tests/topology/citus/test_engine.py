@@ -17,7 +17,7 @@ from matriarch.topology.engine import Operation, Outcome
 from tests.postgres.pgbox import eventually
 from tests.topology.citus.bank import ACCOUNTS, BALANCE, Transfers, transferring
 from tests.topology.citus.support import TABLES, run, start_bank
-from tests.topology.passwords import catalogs_with_passwords, remove_password_files, write_password_files
+from tests.topology.passwords import catalogs_with_passwords
 from tests.topology.servers import Killed, Servers
 
 KINDS = "SELECT table_name::text, citus_table_type FROM citus_tables"
@@ -149,15 +149,13 @@ async def test_other_roles_can_query(servers: Servers) -> None:
     assert 0 in writes, "a reconcile without changes wrote something"
 
 
-async def test_an_update_removes_the_stored_passwords_and_a_move_stores_none(servers: Servers) -> None:
+async def test_stored_passwords_are_removed_and_a_move_stores_none(servers: Servers) -> None:
     await start_bank(servers)
     total = "SELECT sum(balance) FROM account"
-    remove_password_files(servers)
-    await servers.settle()
+    await servers.sql("co", "UPDATE pg_dist_authinfo SET authinfo = 'password=former'")  # as in an early backup
     assert await catalogs_with_passwords(servers, "co") == {"pg_dist_authinfo"}
-    assert await servers.value("co", total, as_owner=True) == ACCOUNTS * BALANCE
+    await servers.settle()
 
-    await write_password_files(servers)
     servers.change("s2", leaving=True)
     await servers.reconcile_until(lambda outcome: "Starting to move" in outcome.progress)
     async with asyncio.timeout(60), servers.connect("s1") as target:

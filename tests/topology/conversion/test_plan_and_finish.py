@@ -46,7 +46,7 @@ async def adopt_and_migrate(servers, folder):
 async def test_all_obstacles_are_listed_at_once(servers):
     await servers.start("fdw", "co")
     await execute(servers, "co", "CREATE TABLE account (id int PRIMARY KEY, email text UNIQUE)")
-    replication, obstacles = await plan(servers, "--mode", "multi-primary", "--writers", "3", "--from", "nightly")
+    replication, obstacles = await plan(servers, "--mode", "multi-primary", "--writers", "3", "--backup", "nightly")
     assert (replication["multiPrimary"], obstacles) == ({"writers": 3, "homeWriter": "w1"}, [])
     await execute(servers, "co", 'CREATE TABLE "No Key" (n int); SELECT lo_create(0)')
     for statement in (

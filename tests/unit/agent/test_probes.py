@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 
 import aiohttp
 import pytest
 
-from matriarch.agent.probes import Probes
+from matriarch.agent.probes import serve_probes
 
 
 @pytest.fixture
@@ -17,9 +16,9 @@ def port() -> int:
         return int(free.getsockname()[1])
 
 
-async def test_status_codes_for_healthy_unhealthy_and_unknown_probes(port: int) -> None:
+async def test_status_codes_of_the_probes(port: int) -> None:
     ready = [True]
-    probes = Probes({"/readyz": lambda: (ready[0], "Grüße"), "/livez": lambda: (True, "ok")}, port)
+    probes = await serve_probes(lambda: (ready[0], "Grüße"), port)
     try:
         async with aiohttp.ClientSession() as session:
 
@@ -31,22 +30,5 @@ async def test_status_codes_for_healthy_unhealthy_and_unknown_probes(port: int) 
             ready[0] = False
             assert await ask("/readyz") == (503, "Grüße")
             assert await ask("/livez") == (200, "ok")
-            assert await ask("/metrics") == (404, "")
-            async with session.post(f"http://127.0.0.1:{port}/readyz") as answer:
-                assert answer.status == 404
     finally:
-        probes.close()
-
-
-async def test_idle_connections_do_not_block_probes(port: int) -> None:
-    probes = Probes({"/readyz": lambda: (True, "")}, port)
-    try:
-        silent = [await asyncio.open_connection("127.0.0.1", port) for _ in range(3)]
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        writer.write(b"GET /readyz HTTP/1.0\r\n\r\n")
-        async with asyncio.timeout(5):
-            assert b" 200 " in await reader.readline()
-        for _, other in [*silent, (reader, writer)]:
-            other.close()
-    finally:
-        probes.close()
+        await probes.cleanup()

@@ -14,7 +14,9 @@ from matriarch.cli.kubernetes import cluster
 
 
 def matriarch(*arguments: str, **environment: str) -> subprocess.CompletedProcess[str]:
-    inherited = {k: v for k, v in os.environ.items() if k in ("PATH", "HOME", "LANG")}
+    inherited = {
+        k: v for k, v in os.environ.items() if k in ("PATH", "HOME", "LANG", "XDG_DATA_HOME", "XDG_STATE_HOME")
+    }
     return subprocess.run(
         [sys.executable, "-m", "matriarch.cli.main", *arguments],
         env={**inherited, "PYTHONPATH": "operator", "KUBECONFIG": "/nonexistent", **environment},

@@ -31,7 +31,7 @@ WAITING = {
     "promote": "orders orders-2",
     "psql": "orders",
     "recover": "orders --scenario hardware",
-    "restore": "orders --from latest --as copy",
+    "restore": "orders --backup latest --as copy",
     "site failover": "orders",
     "site switchover": "orders",
     "switchover": "orders",
@@ -132,13 +132,6 @@ def test_a_preview_is_also_a_dry_run(path: str) -> None:
         has_preview_name = any(re.match(r"--(check|print|preview|plan$|simulate)", flag) for flag in option.opts)
         if has_preview_name or re.match(r"Only (show|report|print|list)", getattr(option, "help", None) or ""):
             assert "--dry-run" in FLAGS[path], option.opts
-
-
-@pytest.mark.parametrize(
-    ("path", "released"), [("move", "--check"), ("import-settings", "--print"), ("keys rotate", "--retire")]
-)
-def test_dry_run_is_another_name_of_the_released_preview(path: str, released: str) -> None:
-    assert {released, "--dry-run"} in [set(option.opts) for option in COMMANDS[path].params]
 
 
 @pytest.mark.parametrize("flag", ["--namespace", "--context", "--kubeconfig"])
@@ -249,11 +242,6 @@ def test_each_option_works_alone(line: str, token: str, subresource: str, record
 def test_a_bad_choice_never_falls_back_to_the_current_context(option: str, recorder: Recorder) -> None:
     assert run(f"restart orders {option}").exit_code in (Exit.USAGE, Exit.DEGRADED)
     assert recorder.requests == []
-
-
-def test_recover_still_reads_an_empty_context_as_the_current_one(recorder: Recorder) -> None:
-    run(f"recover {KUBERNETES['recover']} --context=")
-    assert {token for token, _ in recorder.requests} == {"default/current"}
 
 
 @pytest.mark.parametrize("option", ["--context other", "--kubeconfig chosen"])

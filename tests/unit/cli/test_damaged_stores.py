@@ -148,7 +148,7 @@ async def run_controller(store, manifests):
         resources.append(kubernetes.backup(3 - number, of=None, physical={"pages": body.physical.pages}, **status))
         resources[-1]["spec"]["method"] = "physical"
     cluster = kubernetes.cluster(walArchive={})
-    namespace = kubernetes.Namespace(cluster, *resources)
+    namespace = kubernetes.Namespace(cluster, kubernetes.key_secret(), *resources)
     status = cluster["status"]
     env = namespace.env()
     env.now = lambda: datetime.now(UTC)

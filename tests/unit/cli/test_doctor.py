@@ -7,7 +7,6 @@ import pytest
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.kubernetes.doctor import migration_facts, replication_facts
-from matriarch.decide.migration.advice import ROLLED_BACK
 from matriarch.decide.migration.facts import MigrationStep
 from tests.support.doctor import backup_checks, replication_checks
 
@@ -112,8 +111,9 @@ def test_a_failed_deploy_returns_to_its_own_backup(state, backup):
     assert migration_facts(cluster(), migration).backup == backup
 
 
-@pytest.mark.parametrize(("error", "needs_repair"), [(f"Duplicate key. {ROLLED_BACK}", False), ("Cut off.", True)])
-def test_only_a_partly_applied_migration_needs_a_repair(error, needs_repair):
-    checks = check_migrations(MigrationFacts(history=MigrationHistory(failed=(("a", error),))))
+@pytest.mark.parametrize(("rolled_back", "needs_repair"), [(("a",), False), ((), True)])
+def test_only_a_partly_applied_migration_needs_a_repair(rolled_back, needs_repair):
+    history = MigrationHistory(failed=(("a", "Duplicate key."),), rolled_back=rolled_back)
+    checks = check_migrations(MigrationFacts(history=history))
     (failure,) = (check for check in checks if check.result == "fail")
     assert failure.next_step.startswith("Repair") == needs_repair

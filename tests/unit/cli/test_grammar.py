@@ -1,4 +1,4 @@
-"""The help shows one spelling for each thing, and released spellings still work."""
+"""The help shows one spelling for each thing."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.unit.cli.command_tree import COMMANDS, FLAGS, run
+from tests.unit.cli.command_tree import COMMANDS, run
 
 
 def listed(path: str) -> list[str]:
@@ -19,25 +19,10 @@ def test_help_is_also_a_command(path: str) -> None:
     assert (result.exit_code, result.stdout) == (0, run(f"{path} --help").stdout)
 
 
-@pytest.mark.parametrize(
-    ("path", "spelling", "released"),
-    [
-        ("verify", "--url", "--against"),
-        ("move", "--url", "--from"),
-        ("topology export", "--url", "--from"),
-        ("restore", "--backup", "--from"),
-        ("recover", "--backup", "--from"),
-        ("topology plan", "--backup", "--from"),
-        ("restore", "--scratch", "--folder"),
-        ("drill", "--scratch", "--folder"),
-        ("import-settings", "--dry-run", "--print"),
-        ("keys rotate", "--dry-run", "--retire"),
-    ],
-)
-def test_a_released_spelling_is_a_hidden_alias(path: str, spelling: str, released: str) -> None:
-    assert spelling in listed(path)
-    assert released in FLAGS[path] - set(listed(path))
-    assert released not in COMMANDS[path].help
+def test_every_option_has_one_long_name() -> None:
+    for path, command in COMMANDS.items():
+        for option in command.params:
+            assert sum(flag.startswith("--") for flag in option.opts) <= 1, (path, option.opts)
 
 
 def test_the_common_options_come_first() -> None:

@@ -44,22 +44,22 @@ NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
         pytest.param(("backup", "a", "--max-rate", "1023Ki"), Exit.USAGE, "at least 1Mi", id="too slow"),
         pytest.param(("restore", "a", "--max-rate", "20MB"), Exit.USAGE, "not 20MB", id="no quantity"),
         pytest.param(
-            ("restore", "a", "--from", "b", "--as", "c", "--target-xid", "7", "--target-name", "x"),
+            ("restore", "a", "--backup", "b", "--as", "c", "--target-xid", "7", "--target-name", "x"),
             Exit.USAGE,
             "only one target",
             id="two targets",
         ),
         pytest.param(
-            ("restore", "a", "--from", "b", "--as", "c", "--skip-safety-backup"),
+            ("restore", "a", "--backup", "b", "--as", "c", "--skip-safety-backup"),
             Exit.USAGE,
             "--in-place",
             id="skip safety backup for new cluster",
         ),
         pytest.param(
-            ("restore", "a", "--from", "b", "--as", "c", "--application", "app=a"), Exit.USAGE, "--in-place", id="new"
+            ("restore", "a", "--backup", "b", "--as", "c", "--application", "app=a"), Exit.USAGE, "--in-place", id="new"
         ),
         pytest.param(
-            ("restore", "a", "--from", "b", "--in-place", "--application", "app"), Exit.USAGE, "labels", id="no label"
+            ("restore", "a", "--backup", "b", "--in-place", "--application", "app"), Exit.USAGE, "labels", id="no label"
         ),
         pytest.param(("backups", "--store", "s3://"), Exit.USAGE, "no bucket name", id="no bucket"),
         pytest.param(("backups", "--store", "ftp://x/y"), Exit.USAGE, "not a valid store", id="unknown scheme"),

@@ -29,7 +29,7 @@ KUBERNETES: dict[str, tuple[tuple[str, ...], Mapping[str, str], set[str]]] = {
     ),
     "backups": (("orders",), modes.BACKUPS, {"name", "namespace", "kube_context", "kubeconfig", "output"}),
     "restore": (
-        ("orders", "--from", "good", "--in-place", "--yes"),
+        ("orders", "--backup", "good", "--in-place", "--yes"),
         modes.RESTORE,
         COMMON_OPTIONS
         | {"name", "source", "new", "in_place", "skip_safety_backup", "application", "yes", "max_rate", "wal_archive"}
@@ -90,7 +90,7 @@ def test_unsupported_option_is_refused_in_restore_from_store(
 @pytest.mark.parametrize(
     "args",
     [
-        ("restore", "orders", "--from", "good", "--in-place"),
+        ("restore", "orders", "--backup", "good", "--in-place"),
         ("restore", "--store", "/none", "--to", "postgresql://a:hunter2@b/c", "--in-place"),
     ],
 )
@@ -100,7 +100,7 @@ def test_replacing_data_requires_confirmation(args: tuple[str, ...], kubernetes:
     assert kubernetes.made == []
 
 
-@pytest.mark.parametrize("args", [("backup", "orders"), ("restore", "orders", "--from", "good", "--as", "copy")])
+@pytest.mark.parametrize("args", [("backup", "orders"), ("restore", "orders", "--backup", "good", "--as", "copy")])
 @pytest.mark.parametrize(("verdict", "code"), [("Complete", Exit.OK), ("Failed", Exit.DEGRADED)])
 def test_json_output_is_the_whole_resource(
     args: tuple[str, ...], verdict: str, code: Exit, kubernetes: Kubernetes, monkeypatch: pytest.MonkeyPatch

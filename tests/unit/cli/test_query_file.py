@@ -34,13 +34,13 @@ def test_a_statement_on_several_lines_stays_whole(text):
     assert parse_queries(text) == [text]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_encodings(tmp_path, encoding):
     (tmp_path / "q.sql").write_text(FIRST, encoding)
     assert read_queries(tmp_path / "q.sql") == [FIRST]
 
 
-@pytest.mark.parametrize("content", [b"", b"-- nothing\n", b"SQLite format 3\0"])
+@pytest.mark.parametrize("content", [b"", b"-- nothing\n", b"SQLite format 3\0", FIRST.encode("utf-16")])
 def test_a_file_without_statements_is_refused(tmp_path, content):
     (tmp_path / "q.sql").write_bytes(content)
     with pytest.raises(Refused) as raised:

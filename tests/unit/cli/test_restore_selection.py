@@ -13,7 +13,9 @@ __all__ = ["kubernetes"]
 
 
 def restore(options: str) -> int:
-    return CliRunner().invoke(build_app(), ["restore", "orders", "--from", "good", "--yes", *options.split()]).exit_code
+    return (
+        CliRunner().invoke(build_app(), ["restore", "orders", "--backup", "good", "--yes", *options.split()]).exit_code
+    )
 
 
 def test_the_selection_reaches_the_resource(kubernetes: Kubernetes) -> None:

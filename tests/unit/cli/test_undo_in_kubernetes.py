@@ -31,7 +31,7 @@ def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: st
         found = await Kubernetes(verdict).get(kind, namespace, name)
         return found | {"spec": {}, "status": found["status"] | {"job": "undo-1", "walArchive": {"store": "s3"}}}
 
-    async def list_objects(kind: str, *_: object):
+    async def list_objects(kind: str, *_: object, **__: object):
         if kind == "Pod":
             raise Forbidden("no", status=403)
         return [BACKUP]
@@ -69,7 +69,7 @@ def test_an_applied_undo_warns_of_the_cache(kubernetes: Kubernetes, monkeypatch,
         found = await Kubernetes().get(kind, namespace, name)
         return found | {"spec": spec, "status": found["status"] | {"walArchive": {"store": "s3"}}}
 
-    async def list_backups(*_: object):
+    async def list_backups(*_: object, **__: object):
         return [BACKUP]
 
     async def fetch_report(*_: object):

@@ -47,6 +47,7 @@ INACCESSIBLE = "BackupHealthy False StoreInaccessible"
         (cluster(INACCESSIBLE), None),
         (cluster("BackupHealthy False LastBackupFailed", stores=[{"name": "main", "accessError": "denied"}]), None),
         (cluster(INACCESSIBLE, stores=[{"name": "main"}, {"name": "far", "accessError": "denied"}]), BACKED_UP),
+        (cluster("BackupKeySaved False NotSaved"), None),
         (cluster("BackupKeysPresent False KeyGone", keyId=None), None),
         (cluster("BackupKeysPresent False KeyGone"), BACKED_UP),  # only the key of earlier backups is gone
     ],
@@ -62,7 +63,7 @@ def test_recoverable_means_with_todays_store_and_key(state, until):
     [
         "Shipping False NotEnabled",
         "BackupsEncrypted False Plaintext",
-        "BackupKeySaved False NotSaved",
+        "BackupKeySaved False VolumeKeyNotSaved",
         "InstancesSpread False QuorumOnOneNode",
         "Available False ReplicaCluster",
         "Available False Hibernated",

@@ -75,6 +75,7 @@ STATES = {
     "deploy, behind a rebalance": ("..x. x.x ....", migration("Deploy", RECENT, "Waiting")),
     "application does not start": ("..x. x.x ....", migration("StartApplication", OLD)),
     "inspection, long": ("..x. x.x ....", migration("Inspect", OLD)),
+    "waiting for policies": ("..x. x.. ....", migration("AwaitPolicies")),
     "migration needs a restart": (".... ... ....", resource("Migration", "WaitingForExtensions", phase="Pending")),
     "backup": ("x.xx ... xxxx", resource("Backup", backupName="b", startedAt=OLD, progress={"updatedAt": RECENT})),
     "backup, silent": ("x.xx ... x..x", resource("Backup", backupName="b", startedAt=OLD)),

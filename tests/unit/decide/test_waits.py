@@ -5,7 +5,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from matriarch.decide.backup.outcome import backup_outcome, is_good_backup
+from matriarch.decide.backup.outcome import backup_outcome
+from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.jobs import JobFacts, JobState, Result, give_up_message
 from matriarch.decide.topology.comparison_run import (
     ComparisonAction,
@@ -59,7 +60,7 @@ def test_job_states(job, result, options, state, reason):
 def test_only_a_good_backup_lets_an_operation_continue(backup, state, repair_phase):
     outcome = backup_outcome("a", backup)
     assert await_backup(outcome).state is state
-    assert is_good_backup(backup or {}) == (state is WaitState.SUCCEEDED)
+    assert BackupRecord.parse({"metadata": {"name": "a"}, **(backup or {})}).is_good == (state is WaitState.SUCCEEDED)
     plan = plan_comparison(replace(REPAIR, phase=ComparisonPhase.BACKING_UP), replace(WRITERS, backups=(outcome,)))
     assert plan.run.phase == repair_phase
 

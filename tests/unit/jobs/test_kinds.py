@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import pkgutil
 import subprocess
@@ -17,10 +16,10 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.backup.context import gather
 from matriarch.controller.jobs.template import job_template
 from matriarch.jobs import kinds
-from matriarch.jobs.kinds import KINDS, JobKind, kind_of
+from matriarch.jobs.kinds import KINDS, JobKind
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
-from matriarch.jobs.spec import BackupTask, Exit, JobSpec, RecoveryTarget, Task, VerifyTask
+from matriarch.jobs.spec import BackupTask, Exit, JobSpec, Task, VerifyTask
 from matriarch.resources.jobs.job import job
 from tests.specs.refused_customization import required_nodes
 from tests.unit.support.backups_namespace import Namespace, cluster
@@ -37,27 +36,14 @@ def test_every_task_has_a_kind() -> None:
     assert {kind.task for kind in KINDS} == set(get_args(Task))
 
 
-def test_a_check_with_a_recovery_target_goes_to_the_recovery_entry_point() -> None:
-    """In an image of 0.3.0 the other entry point would ignore the target."""
-    assert kind_of(VerifyTask()).entry_point == "matriarch.backup.job"
-    assert kind_of(VerifyTask(moment=RecoveryTarget())).entry_point == "matriarch.recovery.job"
-
-
-@pytest.mark.parametrize("entry_point", sorted({kind.entry_point for kind in KINDS}))
-def test_an_unreadable_payload_is_refused_as_in_0_3_0(entry_point: str, tmp_path: Path) -> None:
+def test_an_unreadable_payload_is_refused(tmp_path: Path) -> None:
     log = tmp_path / "log"
     env = {**os.environ, "PYTHONPATH": "operator", "MATRIARCH_JOB": "{}", "MATRIARCH_TERMINATION_LOG": str(log)}
-    done = subprocess.run([sys.executable, "-m", entry_point], env=env, capture_output=True, check=False, timeout=60)
+    done = subprocess.run(
+        [sys.executable, "-m", "matriarch.backup.job"], env=env, capture_output=True, check=False, timeout=60
+    )
     result = Result.from_json(log.read_text())
     assert (done.returncode, result.reason, result.task) == (Exit.REFUSED, Reason.BAD_SPEC, "list")
-
-
-def test_the_unused_keys_of_0_3_0_are_written_and_read() -> None:
-    payload = json.loads(SPEC.to_json())
-    assert (payload["delete"], payload["backup"]["retention"]) == (None, None)
-    assert JobSpec.from_json(json.dumps(payload)) == SPEC
-    with pytest.raises(ValueError, match=r"\$\.delete"):
-        JobSpec.from_json(json.dumps(payload | {"delete": {"backups": ["a"]}}))
 
 
 def test_the_controller_loads_no_handler() -> None:
@@ -73,9 +59,7 @@ def greet(_: Job, task: VerifyTask) -> Result:
 
 
 async def test_a_kind_without_a_store_is_a_table_entry_and_a_handler(monkeypatch: pytest.MonkeyPatch) -> None:
-    kind = JobKind(
-        task="verify", payload=VerifyTask, handler=f"{__name__}:greet", entry_point="x", label="x", store=None
-    )
+    kind = JobKind(task="verify", payload=VerifyTask, handler=f"{__name__}:greet", label="x", store=None)
     monkeypatch.setattr(kinds, "KINDS", (kind,))
     env = Namespace(cluster()).env()
     snapshot = await gather("prod", "orders", env)

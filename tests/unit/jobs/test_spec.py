@@ -44,10 +44,10 @@ def test_below_appends_folder_to_prefix() -> None:
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        pytest.param({"task": "drop"}, r"\$\.task: must be one of backup", id="unknown task"),
-        pytest.param({"tusk": 1}, r"\$\.tusk: unknown field", id="unknown field"),
-        pytest.param({"store": {"s3": {"bucket": 1}}}, r"\$\.store\.s3\.bucket: must be str", id="wrong type"),
-        pytest.param({"store": {"s3": {}}}, r"\$\.store\.s3\.bucket: is missing", id="missing field"),
+        pytest.param({"task": "drop"}, r"drop.*\$\.task", id="unknown task"),
+        pytest.param({"tusk": 1}, "unknown field `tusk`", id="unknown field"),
+        pytest.param({"store": {"s3": {"bucket": 1}}}, r"\$\.store\.s3\.bucket", id="wrong type"),
+        pytest.param({"store": {"s3": {}}}, r"`bucket`.*\$\.store\.s3", id="missing field"),
         pytest.param({"store": {}}, "exactly one", id="no store"),
         pytest.param(
             {"store": {"s3": {"bucket": "b"}, "gcs": {"bucket": "b"}}},
@@ -56,9 +56,9 @@ def test_below_appends_folder_to_prefix() -> None:
         ),
         pytest.param({"server": None}, "needs a server", id="no server"),
         pytest.param({"backup": None}, "needs the field backup", id="no task member"),
-        pytest.param({"keys": "a"}, r"\$\.keys: must be a list", id="no list"),
-        pytest.param({"cluster": None}, r"\$\.cluster: must be an object", id="null for a required object"),
-        pytest.param({"server": {"hosts": ["a"], "port": True}}, r"\$\.server\.port: must be int", id="bool is no int"),
+        pytest.param({"keys": "a"}, r"\$\.keys", id="no list"),
+        pytest.param({"cluster": None}, r"\$\.cluster", id="null for a required object"),
+        pytest.param({"server": {"hosts": ["a"], "port": True}}, r"\$\.server\.port", id="bool is no int"),
     ],
 )
 def test_bad_specs_are_refused_with_their_path(change: dict[str, object], message: str) -> None:

@@ -10,7 +10,6 @@ from matriarch.cli.standalone.migration_project import choose_command
 from matriarch.migrations.database import Timeouts
 from matriarch.migrations.other_tools.deploy_settings import DeploySettings
 from matriarch.migrations.other_tools.redirection import ApplicationSettings
-from matriarch.migrations.other_tools.unclaimed_databases import hide_unclaimed
 
 REAL = "postgresql://app:secret@db/shop"
 COPY = "postgresql://app:temporary@127.0.0.1:6000/shop"
@@ -34,6 +33,10 @@ def settings(*sources, real=(REAL,)):
         ("POSTGRES_URL", "postgresql://localhost/development", COPY),
         ("LEGACY_DATABASE_URL", "postgresql://db/legacy", None),
         ("APP_NAME", "shop", None),
+        ("SHADOW_DATABASE_URL", "postgresql://db:5433/shop", None),
+        ("DSN", "host=db dbname=shop", "host='127.0.0.1' port='6000' dbname='shop' user='app' password='temporary'"),
+        ("NET", "Host=db;Database=shop", "host=127.0.0.1;port=6000;database=shop;username=app;password=temporary"),
+        ("PDO", "pgsql:host=db;dbname=shop", "pgsql:host=127.0.0.1;port=6000;dbname=shop;user=app;password=temporary"),
     ],
 )
 def test_a_url_is_redirected_unless_it_names_a_second_database(name, value, expected):
@@ -76,33 +79,6 @@ def test_a_developers_file_is_hidden_from_a_rehearsal_on_postgresql():
 def test_a_url_among_the_arguments_is_redirected():
     words = ["tool", f"--url={REAL}", REAL, "shop"]
     assert settings().redirect_arguments(words, COPY, is_copy=True) == ["tool", f"--url={COPY}", COPY, "shop"]
-
-
-@pytest.mark.parametrize(
-    ("variables", "words"),
-    [
-        ({"MYAPP_DB_HOST": "live", "MYAPP_DB_NAME": "live"}, []),
-        ({"STORAGE": "./live.data"}, []),
-        ({}, ["--database=live.data"]),
-        ({}, ["-c", "tool -d 'postgresql://db/live?sslmode=require' up"]),
-    ],
-)
-def test_a_database_that_is_not_redirected_is_hidden(tmp_path, variables, words):
-    (tmp_path / "live.data").write_bytes(b"SQLite format 3\0")
-    hidden = hide_unclaimed(ApplicationSettings([variables], [REAL], [tmp_path]), ["tool", *words], COPY, 6001)
-    assert len(hidden.urls) == 1
-    assert "live" not in str([variables | hidden.variables, hidden.words])
-
-
-def test_nothing_is_hidden_if_every_database_is_redirected():
-    words = ["tool", REAL, "tool postgresql://$PGHOST/$PGDATABASE"]
-    variables = {"STAGING_URL": REAL, "CACHE": "missing.db", "PGHOST": "db", "READER_DB_PASSWORD": "secret"}
-    assert not hide_unclaimed(settings(variables), words, COPY, 6001).urls
-
-
-def test_the_server_of_another_environments_file_is_hidden_but_not_contacted():
-    hidden = hide_unclaimed(settings({}, {"MYAPP_URL": "postgresql://db/live"}), ["tool"], COPY, 6001)
-    assert hidden.urls == {"MYAPP_URL": []}
 
 
 def deploy(*sources, url=REAL, is_rehearsed=True, aliases=()):
@@ -178,3 +154,8 @@ def test_the_projects_database_is_redirected_although_an_exported_url_names_stag
     command = choose_command(staging, None, "command", ["./migrate.sh"], Timeouts())
 
     assert "127.0.0.1:2" in command.settings.for_copy("postgresql://app@127.0.0.1:2/staging")["SHOP_STORAGE"]
+
+
+def test_the_url_of_a_server_without_a_database_stays():
+    source = {"SERVER": "postgresql://app:secret@db", "DATABASE_URL": REAL}
+    assert settings(source).redirect(REAL, is_copy=False, by_name=False).keys() == {"DATABASE_URL"}

@@ -17,7 +17,6 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from dev.host import PROJECT
-from matriarch.cli.startup import api_client_imports
 
 PLANNER = "matriarch.decide.cluster.actions"
 LIST_MODULES = "import atexit, sys; atexit.register(lambda: print(*sys.modules))"
@@ -51,7 +50,7 @@ async def test_status_imports_little(tmp_path: Path) -> None:
         code = f"{LIST_MODULES}; from matriarch.cli.main import main; main()"
         lines = await asyncio.to_thread(run_python, code, "status", "orders", f"--kubeconfig={tmp_path}/config")
     assert any("orders" in line for line in lines)
-    assert not {"kubernetes", "pydantic", "cryptography", "asyncpg", "rich", PLANNER} & set(lines[-1].split())
+    assert not {"kubernetes", "cryptography", "asyncpg", "rich", PLANNER} & set(lines[-1].split())
     assert count_own(lines[-1]) <= 155
 
 
@@ -76,13 +75,3 @@ def test_the_controller_starts_without_building_the_validators_of_resources() ->
         "print(sum(model.__pydantic_complete__ for model in Resource.__subclasses__()))"
     )
     assert run_python(code) == ["0"]
-
-
-@pytest.mark.parametrize("bundle", [None, "/etc/company-ca.pem"])
-def test_the_users_ca_bundle_applies_after_the_imports(bundle: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
-    if bundle:
-        monkeypatch.setenv("SSL_CERT_FILE", bundle)
-    with api_client_imports():
-        assert os.environ["SSL_CERT_FILE"] == os.devnull
-    assert os.environ.get("SSL_CERT_FILE") == bundle

@@ -8,12 +8,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from matriarch.backup.postgresql.load.errors import load_error
+from matriarch.backup.postgresql.recovery.replay_errors import replay_error
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.failed_checks import Depth
+from matriarch.decide.backup.failed_checks import NO_EVIDENCE, Depth
 from matriarch.decide.backup.retention import BackupFact, RetentionPolicy, plan_retention
+from matriarch.jobs.result import Result
+from matriarch.jobs.runner import failure
 from matriarch.repository import catalog, expire, failed_checks
 from matriarch.repository.spec import Retention
+from tests.unit.support.sample_jobs import SPEC
 from tests.unit.support.stored_backups import KEY, add_backup, backup_ids, fail_check, object_keys, store
 
 __all__ = ["store"]
@@ -25,20 +30,16 @@ __all__ = ["store"]
         (Depth.READ, Corrupt("SHA-256", reason=Reason.OBJECT_CORRUPT), True),
         (Depth.READ, Unavailable("timed out", reason=Reason.STORE_UNAVAILABLE), False),
         (Depth.READ, Refused("another key", reason=Reason.WRONG_KEY), False),
-        (Depth.RESTORE, Corrupt("violates check constraint", reason=Reason.RESTORE_FAILED), True),
-        (Depth.RESTORE, Corrupt("could not extend file: No space left on device", reason=Reason.RESTORE_FAILED), False),
-        (Depth.RESTORE, Corrupt('could not load library "postgis-3.so"', reason=Reason.RESTORE_FAILED), False),
-        (Depth.RESTORE, Corrupt("function st_x(point) does not exist", reason=Reason.RESTORE_FAILED), False),
-        (Depth.RESTORE, Corrupt("new row violates partition constraint", reason=Reason.RESTORE_FAILED), False),
-        (Depth.DRILL, Corrupt("PANIC:  could not fsync file: Invalid argument", reason=Reason.RESTORE_FAILED), False),
-        (Depth.RESTORE, Refused("The target lacks a locale", reason=Reason.RESTORE_FAILED), False),
-        (
-            Depth.DRILL,
-            Corrupt("PANIC:  could not locate a valid checkpoint record", reason=Reason.RESTORE_FAILED),
-            True,
-        ),
-        (Depth.DRILL, Corrupt("PANIC:  could not write: No space left on device", reason=Reason.RESTORE_FAILED), False),
-        (Depth.DRILL, Corrupt('"root" execution is not permitted', reason=Reason.RESTORE_FAILED), False),
+        (Depth.RESTORE, load_error("psql", "violates check constraint"), True),
+        (Depth.RESTORE, load_error("psql", "could not extend file: No space left on device"), False),
+        (Depth.RESTORE, load_error("psql", 'could not load library "postgis-3.so"'), False),
+        (Depth.RESTORE, load_error("psql", "function st_x(point) does not exist"), False),
+        (Depth.RESTORE, load_error("psql", "new row violates partition constraint"), False),
+        (Depth.RESTORE, load_error("psql", "invalid locale name"), False),
+        (Depth.DRILL, replay_error(["PANIC:  could not fsync file: Invalid argument"], []), False),
+        (Depth.DRILL, replay_error(["PANIC:  could not locate a valid checkpoint record"], []), True),
+        (Depth.DRILL, replay_error(["PANIC:  could not write: No space left on device"], []), False),
+        (Depth.DRILL, replay_error(['FATAL:  "root" execution is not permitted'], []), False),
         (Depth.DRILL, Corrupt("The WAL archive could not be replayed", reason=Reason.OBJECT_CORRUPT), False),
     ],
 )
@@ -48,6 +49,19 @@ def test_only_a_fault_of_the_backup_is_recorded(store, depth, error, is_recorded
         raise error
     assert (failed_checks.read_failure(store, backup) is not None) == is_recorded
     assert str(error).encode() not in (store.get(catalog.check_key(backup)) or b"")
+
+
+@pytest.mark.parametrize("wording", ["It violates check constraint.", "No space left on device.", NO_EVIDENCE])
+@pytest.mark.parametrize(
+    ("output", "is_bad"), [("violates check constraint", True), ("out of memory", False), ("unknown", False)]
+)
+def test_rewording_an_error_changes_no_verdict(store, wording, output, is_bad):
+    backup = add_backup(store, 0)
+    error = load_error("psql", output)
+    error.args = (wording,)
+    failed_checks.record_failure(store, backup, Depth.RESTORE, error)
+    assert (failed_checks.read_failure(store, backup) is not None) == is_bad
+    assert Result.from_json(failure(SPEC, error).to_json()).shows_bad_backup() == is_bad
 
 
 def test_only_a_check_of_the_same_depth_clears_a_failure(store):

@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,14 +19,12 @@ from matriarch.api.backup.stores import EncryptionKeyRef
 from matriarch.backup.postgresql.wal_archive import main as archive_main
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
 from matriarch.cli.settings.store_url import parse_store
-from matriarch.controller.backup import archive_key, store
+from matriarch.controller.backup import store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.facts import agent
 from matriarch.controller.cluster.spec import desired_cluster
 from matriarch.decide.backup.archive_health import condition
-from matriarch.decide.cluster.actions import Apply, CreatePod, Plan
-from matriarch.decide.cluster.facts import Archive, Ref, SavedState
-from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.decide.cluster.facts import Archive
 from matriarch.postgres.config.settings import Archive as Mode
 from matriarch.postgres.config.settings import ServerSettings, render_main
 from matriarch.repository.spec import (
@@ -141,18 +138,6 @@ def test_archive_uses_store_key_and_keeps_earlier_keys() -> None:
     )
     off = replace(changed, defaults=replace(changed.defaults, wal_archive=None))
     assert keys_of(after_status_update(off, with_store_key)) == both, "it may be switched on again"
-
-
-def test_while_the_key_is_refused_a_cluster_does_not_begin_to_archive() -> None:
-    config_map = Ref("ConfigMap", "orders-config")
-    plan: Any = Plan(
-        (Apply(config_map), CreatePod("orders-2")), Verdict(Readiness.WORKING, "Scaling", ""), SavedState()
-    )
-    for before, action_count in ((None, 1), (ARCHIVE, 2)):
-        published = config(blueprint(before), "orders-1")
-        assert published["metadata"]["name"] == config_map.name
-        view: Any = SimpleNamespace(blueprint=blueprint(ARCHIVE), existing={config_map: published})
-        assert len(archive_key.postpone_archiving(plan, view).actions) == action_count
 
 
 def test_earlier_keys_apply_only_to_archive_store() -> None:

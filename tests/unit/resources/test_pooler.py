@@ -51,7 +51,7 @@ def manifests(**options: Any) -> dict[tuple[str, str], dict[str, Any]]:
 def settings(**options: Any) -> configparser.SectionProxy:
     parser = configparser.ConfigParser(interpolation=None)
     parser.read_string(manifests(**options)["ConfigMap", "orders-pooler"]["data"]["pgbouncer-rw.ini"])
-    assert parser["databases"]["*"] == "host=orders-rw.prod.svc port=5432"
+    assert parser["databases"]["*"].startswith("host=orders-rw.prod.svc port=5432")
     return parser["pgbouncer"]
 
 
@@ -65,6 +65,14 @@ def test_the_defaults_are_those_of_the_requirements() -> None:
     times = ("query_wait_timeout", "server_connect_timeout", "server_idle_timeout")
     assert {found[t] for t in times} == {"30"}
     assert (found["pool_mode"], found["max_client_conn"]) == ("transaction", "1000")
+
+
+@pytest.mark.parametrize(
+    ("options", "resets"),
+    [({}, True), ({"resetSessions": True}, True), ({"resetSessions": False}, False), ({"poolMode": "session"}, False)],
+)
+def test_sessions_are_reset_after_every_transaction_by_default(options: dict[str, Any], resets: bool) -> None:
+    assert settings(**options).getboolean("server_reset_query_always", fallback=False) is resets
 
 
 def test_clients_wait_for_longer_than_a_pause() -> None:

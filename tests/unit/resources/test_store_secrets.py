@@ -12,8 +12,7 @@ from matriarch.common.errors import Refused
 from matriarch.repository.stores.credentials import describe_missing, read_secret
 from matriarch.repository.stores.remote import RemoteStore
 from matriarch.resources import archive
-from matriarch.resources.pod import pod, pod_hash
-from matriarch.resources.store_secrets import SecretFiles, files_of, secrets_in
+from matriarch.resources.store_secrets import files_of, secrets_in
 from tests.unit.resources.archiving import ARCHIVE, S3, agent_config, blueprint, fake_instance
 
 PLAIN = {"ACCESS_KEY_ID": "id", "SECRET_ACCESS_KEY": "secret"}
@@ -71,13 +70,3 @@ def test_archiver_without_a_cloud_identity_names_the_missing_key(store, secret, 
 def test_a_store_with_only_a_ca_still_uses_the_cloud_identity():
     store = {"name": "main", "s3": {"bucket": "backups", "ca": {"secretName": "ca"}}}
     assert agent_config(blueprint(ARCHIVE | {"stores": [store]})).archive.credentials == ()
-
-
-def test_a_pod_without_the_other_spellings_is_up_to_date(monkeypatch):
-    b = blueprint(ARCHIVE)
-    with monkeypatch.context() as patch:
-        patch.setattr(SecretFiles, "in_both_spellings", lambda files: files)
-        older_pod = pod(b, "orders-1", "claim")
-        older_hash = pod_hash(b, "orders-1")
-    assert archive.is_mounted(b, older_pod)
-    assert pod_hash(b, "orders-1") == older_hash

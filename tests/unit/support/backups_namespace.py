@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import copy
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
@@ -109,6 +110,12 @@ def cluster(*stores: str, **backup: Any) -> Object:
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
     spec |= {"backup": {"stores": [store(name) for name in stores or ("near",)], **backup}}
     return make_resource("DatabaseCluster", "orders", spec, {"systemIdentifier": SYSTEM, "readyInstances": 1})
+
+
+def key_secret() -> Object:
+    """Return the encryption key that the user created for the cluster's buckets."""
+    key = base64.b64encode(b"0" * 64).decode()
+    return {"kind": "Secret", "metadata": {"name": "orders-backup-key", "namespace": "prod"}, "data": {"key": key}}
 
 
 def schedule(**spec: Any) -> Object:

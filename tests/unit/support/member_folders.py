@@ -8,11 +8,12 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.postgresql.recovery import locate
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.backup.postgresql.wal_archive.point_records import name_of
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
-from matriarch.common.jsonclass import encode
 from matriarch.jobs.locate_spec import LocateTask, MemberPosition, PointRecord
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
@@ -72,7 +73,7 @@ class MemberFolders:
         repository = WalRepository(
             self.folder(members[0]), Keyring(keys, time.time), system=int(SYSTEM), cluster=self.parent
         )
-        repository.put(name_of(record), json.dumps(encode(record)).encode())
+        repository.put(name_of(record), json.dumps(msgspec.to_builtins(record)).encode())
 
     def run(self, task: LocateTask, keys=(KEY,)) -> Result:
         """Run the Job, and pass its result through JSON as the controller receives it."""

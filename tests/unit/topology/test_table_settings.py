@@ -2,9 +2,11 @@
 
 from types import SimpleNamespace
 
+import msgspec
+
 from dev.clients.product import resource
 from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.common.jsonclass import decode, encode
+from matriarch.common.records import without_defaults
 from matriarch.controller.topology.view import TopologyView
 from matriarch.jobs.topology_spec import Table
 
@@ -18,8 +20,8 @@ def test_a_job_gets_named_keys_only_if_the_spec_has_them():
     manifest = resource("DatabaseCluster", "board", spec)
     blueprint = SimpleNamespace(cluster=DatabaseCluster.model_validate(manifest))
     view = TopologyView(manifest, blueprint, now=None, existing={}, members={}, addresses={})
-    card, label = map(encode, view.tables)
-    assert decode(Table, card).may_lose("card_pkey")
-    assert not decode(Table, card).may_lose("later")
-    assert decode(Table, label).may_lose("later")
-    assert label.keys() < card.keys()
+    card, label = map(without_defaults, view.tables)
+    assert msgspec.convert(card, Table).may_lose("card_pkey")
+    assert not msgspec.convert(card, Table).may_lose("later")
+    assert msgspec.convert(label, Table).may_lose("later")
+    assert "unenforced_keys" not in label

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
 import pytest
 
 from dev.generate import openapi
-from matriarch.common.documents import to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.errors import from_response
 from matriarch.web import models, responses
@@ -28,7 +28,7 @@ TYPES: dict[str, Any] = {
 
 def conforms(value: Any, schema: dict[str, Any], at: str = "") -> None:
     """The part of JSON Schema that the description uses."""
-    value = to_document(value)
+    value = msgspec.json.decode(msgspec.json.encode(value))
     types = schema["type"] if isinstance(schema["type"], list) else [schema["type"]]
     assert type(value) in {TYPES[name] for name in types}, f"{at}: {value!r} is no {types}"
     if isinstance(value, dict):

@@ -144,7 +144,8 @@ spec:
                   pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                   type: string
                 target:
-                  description: The instance to read from. Defaults to `prefer-replica`.
+                  description: The instance to read from. Defaults to `prefer-replica`, but a logical backup of unlogged tables
+                    reads the primary.
                   enum:
                     - prefer-replica
                     - primary

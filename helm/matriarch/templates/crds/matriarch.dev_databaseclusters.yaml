@@ -173,10 +173,6 @@ spec:
                 - fieldPath: .passwords
                   message: 'passwords does not apply to engine sqlite, because SQLite has no roles: remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.passwords))'
-                - fieldPath: .bootstrap
-                  message: 'bootstrap does not apply to engine sqlite, because SQLite has no roles or database names, and
-                    needs a Restore in place of fromStore: remove it'
-                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.bootstrap))'
                 - fieldPath: .pooler
                   message: 'pooler does not apply to engine sqlite, because SQLite has no server: remove it'
                   rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.pooler))'
@@ -186,7 +182,8 @@ spec:
                 - fieldPath: .backup.walArchive
                   message: 'backup.walArchive does not apply to engine sqlite, because it archives PostgreSQL''s WAL: remove
                     it'
-                  rule: '!((has(self.engine) && self.engine == ''sqlite'') && has(self.backup) && has(self.backup.walArchive))'
+                  rule: '!(has(self.engine) && self.engine == ''sqlite'') || !has(self.backup) || !has(self.backup.walArchive)
+                    || (has(self.backup.walArchive.enabled) && !self.backup.walArchive.enabled)'
                 - fieldPath: .backup.shipping
                   message: 'backup.shipping applies only to engine sqlite: for PostgreSQL, use backup.walArchive'
                   rule: (has(self.engine) && self.engine == 'sqlite') || !has(self.backup) || !has(self.backup.shipping)
@@ -214,11 +211,6 @@ spec:
                     and every member has its own: remove it'
                   rule: '!((has(self.replication) && has(self.replication.mode) && self.replication.mode in [''multi-primary'',
                     ''master-master'', ''sharded'', ''cluster'']) && has(self.replication) && has(self.replication.cascading))'
-                - fieldPath: .bootstrap.fromStore
-                  message: 'bootstrap.fromStore does not apply to a multi-primary or sharded cluster, because its members
-                    are restored together, by a Restore: remove it'
-                  rule: '!((has(self.replication) && has(self.replication.mode) && self.replication.mode in [''multi-primary'',
-                    ''master-master'', ''sharded'', ''cluster'']) && has(self.bootstrap) && has(self.bootstrap.fromStore))'
                 - fieldPath: .replica
                   message: 'replica does not apply to a multi-primary or sharded cluster, because a replica cluster follows
                     a single primary: remove it'
@@ -431,8 +423,21 @@ spec:
                     >= 2 && self.instances <= self.autoscaling.replicas.maxInstances)'
                 - fieldPath: .bootstrap.fromStore
                   message: 'bootstrap.fromStore reads the cluster''s own stores: set backup.stores'
-                  rule: '!has(self.bootstrap) || !has(self.bootstrap.fromStore) || (has(self.backup) && size(self.backup.stores)
-                    > 0)'
+                  rule: '!(has(self.bootstrap) && (has(self.bootstrap.fromFolder) || (has(self.bootstrap.fromStore) && self.bootstrap.fromStore
+                    != ''Never''))) || (has(self.backup) && size(self.backup.stores) > 0)'
+                - fieldPath: .bootstrap.fromStore
+                  message: 'bootstrap.fromStore does not apply to a multi-primary or sharded cluster, because its members
+                    are restored together, by a Restore: remove it, or set it to Never'
+                  rule: '!((has(self.replication) && has(self.replication.mode) && self.replication.mode in [''multi-primary'',
+                    ''master-master'', ''sharded'', ''cluster'']) && (has(self.bootstrap) && (has(self.bootstrap.fromFolder)
+                    || (has(self.bootstrap.fromStore) && self.bootstrap.fromStore != ''Never''))))'
+                - fieldPath: .bootstrap
+                  message: 'bootstrap does not apply to engine sqlite, because SQLite has no roles or database names, and
+                    is restored by a Restore: remove it, or set only fromStore to Never'
+                  rule: '!(has(self.engine) && self.engine == ''sqlite'') || !has(self.bootstrap) || !((has(self.bootstrap)
+                    && (has(self.bootstrap.fromFolder) || (has(self.bootstrap.fromStore) && self.bootstrap.fromStore != ''Never'')))
+                    || has(self.bootstrap.database) || has(self.bootstrap.owner) || has(self.bootstrap.locale) || has(self.bootstrap.localeProvider)
+                    || has(self.bootstrap.encoding))'
               properties:
                 engine:
                   description: Defaults to `postgresql`. `sqlite` keeps one file on a volume that the application shares.
@@ -539,7 +544,7 @@ spec:
                       type: object
                       properties:
                         engine:
-                          description: Defaults to `citus` if the image has it, and otherwise to `fdw`. Fixed once chosen.
+                          description: Defaults to `citus`, which needs an image that has it. Fixed once chosen.
                           enum:
                             - citus
                             - fdw
@@ -1927,8 +1932,8 @@ spec:
                       rule: '!has(self.owner) || !(self.owner in [''postgres'', ''public'', ''none'', ''current_user'', ''current_role'',
                         ''session_user''] || self.owner.startsWith(''pg_'') || self.owner.startsWith(''matriarch_''))'
                     - fieldPath: .fromFolder
-                      message: 'fromFolder needs fromStore: set it to Required or IfPresent'
-                      rule: '!has(self.fromFolder) || has(self.fromStore)'
+                      message: 'fromFolder contradicts fromStore Never: remove one of them'
+                      rule: '!has(self.fromFolder) || !has(self.fromStore) || self.fromStore != ''Never'''
                   properties:
                     database:
                       description: The application database. Defaults to `app`.
@@ -1963,11 +1968,13 @@ spec:
                       type: string
                     fromStore:
                       description: Restores a new cluster to the latest point that an earlier one with the same name and namespace
-                        left in its stores. If there is none, `IfPresent` starts empty and `Required` waits. Ignored once
-                        the cluster has volumes.
+                        left in its stores. If there is none, the default `IfPresent` starts empty and `Required` waits. `Never`
+                        starts empty without looking. SQLite, multi-primary and sharded clusters accept only `Never`, and
+                        otherwise wait for a Restore if there is an earlier cluster. Ignored once the cluster has volumes.
                       enum:
                         - IfPresent
                         - Required
+                        - Never
                       type: string
                     fromFolder:
                       description: 'Chooses among several candidates, such as `prod/orders-7412345678901234567`. It applies
@@ -2003,9 +2010,8 @@ spec:
                         - session
                       type: string
                     resetSessions:
-                      description: In `transaction` mode, discards settings, the role, temporary tables and cursors after
-                        every transaction, so that no client inherits them. Defaults to true once a Database has declared
-                        row security. A change replaces the Pods.
+                      description: In `transaction` mode, discards the session's state after every transaction, so that no
+                        client inherits another's settings, role or temporary tables. Defaults to true.
                       type: boolean
                     minConnections:
                       description: Minimum connections of an active pool. Defaults to 2.
@@ -2742,13 +2748,15 @@ spec:
                     - fieldPath: .shipping.store
                       message: 'Litestream deletes old files with the store''s credentials, and supports neither deleteCredentials,
                         objectLock nor a custom https endpoint for gcs: ship to another store'
-                      rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'') || !self.stores.exists(s,
-                        s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials)
-                        || has(s.s3.objectLock) : has(s.gcs) && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
+                      rule: '!has(self.shipping) || !has(self.shipping.unencrypted) || (has(self.shipping.method) && self.shipping.method
+                        == ''pages'') || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
+                        : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials) || has(s.s3.objectLock) : has(s.gcs)
+                        && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
                     - fieldPath: .shipping.store
                       message: 'Litestream does not support an azure store: set shipping.method to pages, or use another store'
-                      rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'') || !self.stores.exists(s,
-                        s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name) && has(s.azure))'
+                      rule: '!has(self.shipping) || !has(self.shipping.unencrypted) || (has(self.shipping.method) && self.shipping.method
+                        == ''pages'') || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store
+                        : self.stores[0].name) && has(s.azure))'
                   properties:
                     stores:
                       description: Backup stores. The first is the default.
@@ -3115,8 +3123,8 @@ spec:
                                 rule: '!(has(self.disabled) && has(self.keySecret))'
                             properties:
                               keySecret:
-                                description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy
-                                  elsewhere.
+                                description: 'Defaults to the Secret `<cluster>-backup-key`. Create it and keep a copy elsewhere:
+                                  the operator generates it only for `local` stores.'
                                 required:
                                   - name
                                 type: object
@@ -3149,7 +3157,8 @@ spec:
                           rule: '!(has(self.disabled) && has(self.keySecret))'
                       properties:
                         keySecret:
-                          description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy elsewhere.
+                          description: 'Defaults to the Secret `<cluster>-backup-key`. Create it and keep a copy elsewhere:
+                            the operator generates it only for `local` stores.'
                           required:
                             - name
                           type: object
@@ -3236,17 +3245,19 @@ spec:
                             - optional
                           type: string
                     shipping:
-                      description: For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`. Disabled
-                        by default.
+                      description: For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`. If unset,
+                        a cluster that was created by release 0.8 or later ships pages to its first bucket, unless `walArchive.enabled`
+                        is false.
                       type: object
                       x-kubernetes-validations:
                         - fieldPath: .unencrypted
                           message: 'Litestream cannot encrypt: set method to pages, or unencrypted to i-accept-plaintext-backups'
-                          rule: has(self.unencrypted) || (has(self.method) && self.method == 'pages')
+                          rule: has(self.unencrypted) || !has(self.method) || self.method == 'pages'
                       properties:
                         method:
-                          description: '`pages` stores changed pages, encrypted like the backups. `litestream` (default) costs
-                            less CPU for a busy file of several GB, but cannot encrypt.'
+                          description: '`pages` stores changed pages, encrypted like the backups. `litestream` costs less
+                            CPU for a busy file of several GB, but cannot encrypt. Defaults to `pages`, unless `unencrypted`
+                            is set.'
                           enum:
                             - pages
                             - litestream
@@ -4151,8 +4162,8 @@ spec:
                   type: object
                   properties:
                     phase:
-                      description: 'With `fromStore`: Searching, then Empty, or Restoring, BackingUp and Restored. Without
-                        it: NotRequested.'
+                      description: 'Searching, then Empty, or Restoring, BackingUp and Restored. For a logical Restore: Restoring,
+                        then Loaded.'
                       maxLength: 16
                       type: string
                     store:
@@ -4505,6 +4516,9 @@ spec:
                       description: End of the last integrity check.
                       format: date-time
                       type: string
+                    shipsByDefault:
+                      description: Set for a cluster that was created by release 0.8 or later. See `spec.backup.shipping`.
+                      type: boolean
                     shipping:
                       description: Continuous shipping; see also the condition `Shipping`.
                       type: object

@@ -733,8 +733,7 @@ spec:
                               type: object
                               properties:
                                 engine:
-                                  description: Defaults to `citus` if the image has it, and otherwise to `fdw`. Fixed once
-                                    chosen.
+                                  description: Defaults to `citus`, which needs an image that has it. Fixed once chosen.
                                   enum:
                                     - citus
                                     - fdw
@@ -1531,16 +1530,16 @@ spec:
                             - fieldPath: .shipping.store
                               message: 'Litestream deletes old files with the store''s credentials, and supports neither deleteCredentials,
                                 objectLock nor a custom https endpoint for gcs: ship to another store'
-                              rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'')
-                                || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name)
-                                && (has(s.s3) ? has(s.s3.deleteCredentials) || has(s.s3.objectLock) : has(s.gcs) && has(s.gcs.endpoint)
-                                && s.gcs.endpoint.startsWith(''https:'')))'
+                              rule: '!has(self.shipping) || !has(self.shipping.unencrypted) || (has(self.shipping.method)
+                                && self.shipping.method == ''pages'') || !self.stores.exists(s, s.name == (has(self.shipping.store)
+                                ? self.shipping.store : self.stores[0].name) && (has(s.s3) ? has(s.s3.deleteCredentials) ||
+                                has(s.s3.objectLock) : has(s.gcs) && has(s.gcs.endpoint) && s.gcs.endpoint.startsWith(''https:'')))'
                             - fieldPath: .shipping.store
                               message: 'Litestream does not support an azure store: set shipping.method to pages, or use another
                                 store'
-                              rule: '!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == ''pages'')
-                                || !self.stores.exists(s, s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name)
-                                && has(s.azure))'
+                              rule: '!has(self.shipping) || !has(self.shipping.unencrypted) || (has(self.shipping.method)
+                                && self.shipping.method == ''pages'') || !self.stores.exists(s, s.name == (has(self.shipping.store)
+                                ? self.shipping.store : self.stores[0].name) && has(s.azure))'
                           properties:
                             stores:
                               description: Backup stores. The first is the default.
@@ -1912,8 +1911,8 @@ spec:
                                         rule: '!(has(self.disabled) && has(self.keySecret))'
                                     properties:
                                       keySecret:
-                                        description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep
-                                          a copy elsewhere.
+                                        description: 'Defaults to the Secret `<cluster>-backup-key`. Create it and keep a
+                                          copy elsewhere: the operator generates it only for `local` stores.'
                                         required:
                                           - name
                                         type: object
@@ -1946,8 +1945,8 @@ spec:
                                   rule: '!(has(self.disabled) && has(self.keySecret))'
                               properties:
                                 keySecret:
-                                  description: Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy
-                                    elsewhere.
+                                  description: 'Defaults to the Secret `<cluster>-backup-key`. Create it and keep a copy elsewhere:
+                                    the operator generates it only for `local` stores.'
                                   required:
                                     - name
                                   type: object
@@ -2035,16 +2034,18 @@ spec:
                                   type: string
                             shipping:
                               description: For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`.
-                                Disabled by default.
+                                If unset, a cluster that was created by release 0.8 or later ships pages to its first bucket,
+                                unless `walArchive.enabled` is false.
                               type: object
                               x-kubernetes-validations:
                                 - fieldPath: .unencrypted
                                   message: 'Litestream cannot encrypt: set method to pages, or unencrypted to i-accept-plaintext-backups'
-                                  rule: has(self.unencrypted) || (has(self.method) && self.method == 'pages')
+                                  rule: has(self.unencrypted) || !has(self.method) || self.method == 'pages'
                               properties:
                                 method:
-                                  description: '`pages` stores changed pages, encrypted like the backups. `litestream` (default)
-                                    costs less CPU for a busy file of several GB, but cannot encrypt.'
+                                  description: '`pages` stores changed pages, encrypted like the backups. `litestream` costs
+                                    less CPU for a busy file of several GB, but cannot encrypt. Defaults to `pages`, unless
+                                    `unencrypted` is set.'
                                   enum:
                                     - pages
                                     - litestream
@@ -2172,7 +2173,7 @@ spec:
                               type: string
                     holdScheduledJobs:
                       description: Keeps pg_cron, pg_partman and TimescaleDB from running jobs in a new cluster, by adding
-                        to its `parameters`.
+                        to its `parameters`. Defaults to true, unless the source cluster is lost and its latest data is restored.
                       type: boolean
                     postgresTablesInto:
                       description: The database that receives the tables that a logical backup has from the database `postgres`.

@@ -9,4 +9,4 @@ spec:
   source:
     configMap:
       name: shop-sql
-  rehearse: true
+  rehearse: true # also the files that only add to the schema, such as a unique index that may fail

@@ -27,7 +27,7 @@ class Ballot:
     promised: int
     evidence: Evidence
     position: WalPosition
-    replayed: int  # LSN, or 0 if not reported, as by older agents
+    replayed: int  # LSN, or 0 if not reported
     epoch: int  # epoch of the Lease that the voter knows
     # Its last heartbeat from the primary, in local boot time; never earlier than the real one.
     last_heartbeat: int | None

@@ -102,5 +102,5 @@ def _parse_peer(response: dict[str, Any], lease: LeaseState) -> OtherInstance | 
         holds_data=response.get("system_identifier") == lease.system_identifier,
         outdated=bool(response.get("outdated")),
         # WAL that arrives through another replica is no evidence that the primary is alive.
-        streaming=bool(response.get("streaming")) and response.get("upstream") in (None, "", holder),
+        streaming=bool(response.get("streaming")) and response["upstream"] in ("", holder),
     )

@@ -54,7 +54,7 @@ class Packet:
     flush_lsn: int = 0
     granted: bool = False  # this answer grants the primary a peer lease
     no_voters: bool = False
-    stepped_down: bool = False  # the sender holds the Lease, and withholds its heartbeats; older agents ignore this
+    stepped_down: bool = False  # the sender holds the Lease, and withholds its heartbeats
 
 
 @dataclass(frozen=True, slots=True)

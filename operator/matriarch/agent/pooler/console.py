@@ -17,6 +17,7 @@ from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, CONSOLE_USER, 
 _PROTOCOL_VERSION = 196608  # protocol version 3.0
 _MAX_MESSAGE_BYTES = 1 << 24  # maximum message size in bytes
 _FIRST_LOGIN_TIMEOUT = 5.0  # seconds; kube-proxy can lag by one or two
+LOGIN_POLLS = 50
 STALL_TIMEOUT = 15.0
 """Seconds without a response after which PgBouncer is stuck rather than slow. If it exits, a command fails at once."""
 
@@ -96,6 +97,19 @@ class Console:
                     if error:
                         raise Refused(error, reason="PgBouncer")
                     return rows
+
+
+async def logins_end(console: Console, database: str | None = None) -> bool:
+    """Wait briefly until no server login runs, for one database or all. Return whether they ended.
+
+    Call this before PAUSE, which would interrupt them. PgBouncer then rejects new queries until a login has succeeded.
+    """
+    for _ in range(LOGIN_POLLS):
+        pools = [pool for pool in await console.query("SHOW POOLS") if database in (None, pool["database"])]
+        if all(pool["sv_login"] == "0" for pool in pools):
+            return True
+        await asyncio.sleep(0.01)
+    return False
 
 
 async def first_login(socket: Path) -> None:

@@ -10,7 +10,7 @@ from aiohttp import web
 from matriarch.agent.pooler.forwarding import Forwarding
 from matriarch.agent.pooler.gate import Gate
 from matriarch.agent.probes import PORT as PROBES
-from matriarch.agent.probes import Probes
+from matriarch.agent.probes import serve_probes
 from matriarch.agent.tls import Tls, common_name
 from matriarch.common.errors import MatriarchError
 
@@ -32,7 +32,7 @@ class Control:
         self._tls = tls
         self._ready = ready
         self._runner: web.AppRunner | None = None
-        self._probes: Probes | None = None
+        self._probes: web.AppRunner | None = None
 
     async def start(self, address: str | None = None, port: int = CONTROL_PORT, probes: int = PROBES) -> None:
         app = web.Application(client_max_size=4096)
@@ -43,11 +43,11 @@ class Control:
         await web.TCPSite(
             self._runner, address, port, ssl_context=self._tls.server, reuse_address=True, backlog=BACKLOG
         ).start()
-        self._probes = Probes({"/readyz": lambda: (self._ready(), ""), "/livez": lambda: (True, "ok")}, probes)
+        self._probes = await serve_probes(lambda: (self._ready(), ""), probes)
 
     async def close(self) -> None:
         if self._probes is not None:
-            self._probes.close()
+            await self._probes.cleanup()
         if self._runner is not None:
             await self._runner.cleanup()
 

@@ -18,7 +18,7 @@ import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
-from matriarch.agent.pooler.console import Console
+from matriarch.agent.pooler.console import Console, logins_end
 from matriarch.agent.pooler.primary import Sentinel
 from matriarch.agent.pooler.relay import Relay
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
@@ -37,7 +37,6 @@ _DESTINATIONS: dict[Destination, str] = {
 POLL_INTERVAL = 0.5  # seconds
 MIN_TIMEOUT, MAX_TIMEOUT = 2.0, 15.0
 """Bounds in seconds for a query of the primary. Between them, it may take twice as long as the previous one."""
-LOGIN_POLLS = 50
 HOLD_LIMIT = 28.0
 """Seconds after which a hold ends without the worker. By default, a client may wait for 30."""
 
@@ -128,7 +127,7 @@ class Forwarding:
         self._held, self._expiry = database, asyncio.create_task(self._expire())
         is_session_mode = "\npool_mode = session\n" in self.settings.read_text()  # its clients never let go
         with contextlib.closing(Console(self._socket)) as console:
-            if not await _logins_end(console, database):
+            if not await logins_end(console, database):
                 return False
             try:
                 await console.query(f"PAUSE {quote(database)}", timeout=seconds)
@@ -195,11 +194,3 @@ class Forwarding:
         mounted = self._mounted.read_text()
         relay = self._relay
         self.settings.write_text(with_databases(mounted, entries, str(relay.folder), read_only=relay.read_only))
-
-
-async def _logins_end(console: Console, database: str) -> bool:
-    for _ in range(LOGIN_POLLS):
-        if all(pool["sv_login"] == "0" for pool in await console.query("SHOW POOLS") if pool["database"] == database):
-            return True
-        await asyncio.sleep(0.01)
-    return False

@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
 from matriarch.agent.pooler.connector import PrimaryConnector
-from matriarch.agent.pooler.console import Console, first_login
+from matriarch.agent.pooler.console import Console, first_login, logins_end
 from matriarch.agent.pooler.primary import Identity, Sentinel
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 
@@ -100,9 +100,11 @@ class Gate:
             # Identify the current primary, because the hold must last until there is a different one.
             with contextlib.suppress(Unavailable):
                 self._adopt_sentinel(await self._connector.connect(seconds))
+        end = asyncio.get_running_loop().time() + seconds
+        with contextlib.suppress(MatriarchError, TimeoutError):
+            await asyncio.wait_for(logins_end(self.console), seconds / 2)
         if not self.held:
             self._hold(self._sentinel.identity if self._sentinel is not None else None, seconds + MAX_HOLD_SECONDS)
-        end = asyncio.get_running_loop().time() + seconds
         delay = 0.002  # Poll quickly, because most transactions end at once and clients are already waiting.
         while self.held and (left := end - asyncio.get_running_loop().time()) > 0:
             try:

@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
-import json
 import logging
 import os
 import resource
@@ -17,6 +16,8 @@ import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
+
+import msgspec
 
 from matriarch.agent.log_handler import configure_console_logging
 from matriarch.agent.memory import configure_memory, trim_heap
@@ -31,7 +32,6 @@ from matriarch.agent.pooler.relay import Relay
 from matriarch.agent.tls import FOLDER as TLS
 from matriarch.agent.tls import Tls
 from matriarch.agent.watches import keep_running
-from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.pod_namespace import require_own_namespace
 from matriarch.kube.client import Kube, Object
@@ -247,7 +247,7 @@ class Pooler:
 
 def _read_route(secret: Object | None) -> Route | None:
     encoded = ((secret or {}).get("data") or {}).get(ROUTE_KEY)
-    return from_document(Route, json.loads(base64.b64decode(encoded))) if encoded else None
+    return msgspec.json.decode(base64.b64decode(encoded), type=Route) if encoded else None
 
 
 def main() -> None:

@@ -109,7 +109,7 @@ def restore_preserved_wal(pgdata: Path, folder: Path, waiting: frozenset[str] = 
         if name in waiting:
             (pg_wal / STATUS / f"{name}.done").unlink(missing_ok=True)
             (pg_wal / STATUS / f"{name}.ready").touch()
-    files.fsync_folder(pg_wal)
+    fsync(pg_wal)
     return tuple(missing)
 
 

@@ -16,6 +16,7 @@ from typing import ParamSpec, TypeVar
 
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.common.errors import Unavailable
+from matriarch.common.files import fsync
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -72,7 +73,7 @@ def _write_once(path: Path, content: str | bytes, mode: int, *, flush: bool) -> 
             os.fsync(file.fileno())
     temporary.replace(path)
     if flush:
-        fsync_folder(path.parent)
+        fsync(path.parent)
     return True
 
 
@@ -82,31 +83,23 @@ def remove_durably(path: Path) -> bool:
         path.unlink()
     except FileNotFoundError:
         return False
-    fsync_folder(path.parent)
+    fsync(path.parent)
     return True
 
 
 def rename_durably(old: Path, new: Path) -> None:
     old.rename(new)
-    fsync_folder(new.parent)
+    fsync(new.parent)
 
 
 def remove_tree(path: Path) -> None:
     """Remove a directory tree if it exists. Safe to call again on a partly removed tree."""
     if path.exists():
         shutil.rmtree(path, onerror=_unless_gone)
-        fsync_folder(path.parent)
+        fsync(path.parent)
 
 
 def _unless_gone(_call: object, _path: str, raised: tuple[type[BaseException], BaseException, object]) -> None:
     """Ignore missing files, because an exiting process may be removing its own files at the same time."""
     if not isinstance(raised[1], FileNotFoundError):
         raise raised[1]
-
-
-def fsync_folder(folder: Path) -> None:
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

@@ -13,8 +13,8 @@ import re
 import struct
 from pathlib import Path
 
-from matriarch.agent.postgres.files import fsync_folder
 from matriarch.common.errors import Unavailable
+from matriarch.common.files import fsync
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn, segment_name, segment_start
 from matriarch.postgres.timeline import (
     TOMBSTONE,
@@ -241,7 +241,7 @@ def write_tombstones(pg_wal: Path, own: int, claim: int) -> None:
         (pg_wal / history_file(number)).write_text(TOMBSTONE)
         (pg_wal / history_file(number)).chmod(0o600)
     if stale or needed:
-        fsync_folder(pg_wal)
+        fsync(pg_wal)
 
 
 def remove_tombstones(pg_wal: Path, newest_real: int | None = None) -> tuple[int, ...]:
@@ -255,7 +255,7 @@ def remove_histories(pg_wal: Path, numbers: tuple[int, ...]) -> tuple[int, ...]:
         (pg_wal / "archive_status" / f"{history_file(number)}.ready").unlink(missing_ok=True)
         (pg_wal / "archive_status" / f"{history_file(number)}.done").unlink(missing_ok=True)
     if numbers:
-        fsync_folder(pg_wal)
+        fsync(pg_wal)
     return numbers
 
 

@@ -75,8 +75,7 @@ class ReadableReplicas:
                 response = await self._instance.peers.get(name, "/v1/status", timeout=POLL_TIMEOUT)
             except (Unavailable, Refused):
                 continue
-            # Older agents always accept clients.
-            if response.get("lets_in", True) and may_serve_reads(self._instance, response):
+            if response["lets_in"] and may_serve_reads(self._instance, response):
                 self._open.add((name, address))
 
 

@@ -28,7 +28,7 @@ async def successor_exists(instance: Instance) -> bool:
             response = await instance.peers.post(voter, "/v1/prevote", body, timeout=TEST_TIMEOUT + 0.5)
         except MatriarchError:
             return False
-        return bool(response.get("healthy", True))  # older agents do not run the test
+        return bool(response["healthy"])
 
     return sum(await asyncio.gather(*(ask(voter.instance) for voter in lease.voters))) >= lease.election_quorum
 

@@ -67,8 +67,8 @@ async def request_upstream_report(instance: Instance, holder: Member) -> Primary
             parse_lsn(response["flushed_lsn"]),
             int(response["others"]),
             int(response["used_bytes"]),
-            bool(response.get("tablespaces")),  # older agents do not report this
-            bool(response.get("slow")),
+            bool(response["tablespaces"]),
+            bool(response["slow"]),
         )
     except (Unavailable, Refused, KeyError, ValueError):
         return None

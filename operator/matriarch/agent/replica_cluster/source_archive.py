@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import logging
 import os
 import sys
@@ -17,6 +16,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
+
+import msgspec
 
 from matriarch.agent.config import ArchiveSettings
 from matriarch.agent.instance import Instance
@@ -28,7 +29,6 @@ from matriarch.agent.volume.archiving import config_for
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, MIB, ArchiveConfig
 from matriarch.backup.postgresql.wal_archive.report import FollowerReport
 from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.common.jsonclass import decode
 from matriarch.decide.replica_cluster import archive_follower
 from matriarch.decide.replica_cluster.source import SourceStatus, reclone_instructions, verdict
 from matriarch.postgres.timeline import Switch
@@ -131,7 +131,7 @@ class SourceArchive:
             if self._closed:
                 return
             self._read_ahead = True
-            self._process = await _start(self._config(settings), "matriarch.archive.main")
+            self._process = await _start(self._config(settings), "matriarch.backup.postgresql.wal_archive.main")
             return
         with contextlib.suppress(Unavailable):
             await self._send_command("trail closed" if self._closed else "trail open")
@@ -178,7 +178,7 @@ class SourceArchive:
                 reader, writer = await asyncio.open_unix_connection(self._socket, limit=_MAX_RESPONSE_BYTES)
                 try:
                     writer.write(f"{line}\n".encode())
-                    self._report = decode(FollowerReport, json.loads(await reader.readline()))
+                    self._report = msgspec.json.decode(await reader.readline(), type=FollowerReport)
                 finally:
                     writer.close()
         except (OSError, ValueError, TimeoutError) as error:
@@ -247,7 +247,9 @@ class SourceArchive:
         await self._stop()
 
         async def make(folder: Path) -> None:
-            child = await _start(self._config(settings), "matriarch.recovery.copy", system, folder=folder)
+            child = await _start(
+                self._config(settings), "matriarch.backup.postgresql.recovery.replica_bootstrap", system, folder=folder
+            )
             last_error = ""
             try:
                 assert child.stderr is not None

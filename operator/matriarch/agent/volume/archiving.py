@@ -149,7 +149,11 @@ class ArchiverProcess:
         environment = {**os.environ, ENVIRONMENT: config_for(self._instance, settings, self._socket).to_json()}
         try:
             self._process = await asyncio.create_subprocess_exec(
-                sys.executable, "-m", "matriarch.archive.main", env=environment, stdin=asyncio.subprocess.DEVNULL
+                sys.executable,
+                "-m",
+                "matriarch.backup.postgresql.wal_archive.main",
+                env=environment,
+                stdin=asyncio.subprocess.DEVNULL,
             )
         except OSError as error:
             raise Unavailable(f"the archiver cannot be started: {error}") from error

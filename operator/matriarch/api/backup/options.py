@@ -1,12 +1,13 @@
-"""Fields and rules that several kinds share: the rate limit, directory format and incremental backups."""
+"""Fields and rules that several kinds share: the options of a backup, and the rate limit."""
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
-from matriarch.api.model import Model, Rule, at_least
+from matriarch.api.backup.stores import StoreName
+from matriarch.api.model import ClusterName, Model, Quantity, Rule, at_least
 from matriarch.common.units import quantity
 
 MIN_BYTES_PER_SECOND = 1 << 20  # bytes per second
@@ -20,6 +21,7 @@ MAX_RATE = Rule(
 )
 
 
+Method = Literal["logical", "physical"]
 Format = Literal["plain", "directory"]
 Jobs = Annotated[int, Field(ge=1, le=8)]  # the Job's memory limit is sized for this many sessions
 
@@ -54,3 +56,30 @@ INCREMENTAL = Rule(
     field=".incremental",
     broken=lambda s: s.incremental is not None and s.method != "physical",
 )
+
+
+class BackupOptions(Model):
+    """The fields of a Backup's spec. A BackupSchedule has them too, and passes them on to its Backups."""
+
+    cluster: ClusterName
+    """The DatabaseCluster, in the same namespace."""
+    method: Method | None = None
+    """`logical` (default) dumps SQL. `physical` copies data files and suits large databases. A multi-primary or sharded
+    cluster has only `physical`.
+    """
+    format: Format | None = None
+    """Logical format: `plain` (default) is one SQL file; `directory` dumps large tables in parallel."""
+    jobs: Jobs | None = None
+    """Parallel sessions for `directory` backup and restore. Defaults to 2."""
+    incremental: Incremental | None = None
+    """Makes a physical backup incremental; `{}` uses the defaults. If unset, the backup is full."""
+    store: StoreName | None = None
+    """A store in the cluster's `spec.backup.stores`. Defaults to the first."""
+    target: Literal["prefer-replica", "primary"] | None = None
+    """The instance to read from. Defaults to `prefer-replica`, but a logical backup of unlogged tables reads the
+    primary.
+    """
+    max_rate: Quantity | None = None
+    """Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default."""
+
+    rules: ClassVar[tuple[Rule, ...]] = (INCREMENTAL, *DIRECTORY, MAX_RATE)

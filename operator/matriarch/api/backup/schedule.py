@@ -7,9 +7,8 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import Field
 
 from matriarch.api.backup.drill import Drill, DrillRecord, DrillStatus, Timing
-from matriarch.api.backup.options import DIRECTORY, INCREMENTAL, MAX_RATE, Format, Incremental, Jobs
+from matriarch.api.backup.options import BackupOptions, Incremental, Method
 from matriarch.api.backup.rules import CRON
-from matriarch.api.backup.stores import StoreName
 from matriarch.api.model import LIST_ATOMIC, ClusterName, Column, Kind, Model, Quantity, Resource, Rule, Time
 from matriarch.api.status import AGE, MESSAGE, READY, Status
 
@@ -55,8 +54,8 @@ class History(Model):
     """Failed Backups. Defaults to 3."""
 
 
-class BackupScheduleSpec(Model):
-    """Backup times, options and retention."""
+class _BackupTimes(Model):
+    """The fields that the reference lists before the options."""
 
     cluster: ClusterName
     """The DatabaseCluster, in the same namespace."""
@@ -70,18 +69,16 @@ class BackupScheduleSpec(Model):
     """Suspends new backups. Running ones continue."""
     immediate: bool | None = None
     """Takes the first backup at once if the cluster has none. Defaults to true. Ignored for writers and shards."""
-    method: Literal["logical", "physical"] | None = None
+
+
+class BackupScheduleSpec(BackupOptions, _BackupTimes):
+    """Backup times, options and retention."""
+
+    # Three options are repeated only because their descriptions differ for a schedule.
+    method: Method | None = None
     """`logical` (default) dumps SQL. `physical` copies data files and suits large databases."""
-    format: Format | None = None
-    """Logical format: `plain` (default) is one SQL file; `directory` dumps large tables in parallel."""
-    jobs: Jobs | None = None
-    """Parallel sessions for `directory` backup and restore. Defaults to 2."""
     incremental: Incremental | None = None
     """Makes physical backups incremental; `{}` uses the defaults. If unset, backups are full."""
-    store: StoreName | None = None
-    """A store in the cluster's `spec.backup.stores`. Defaults to the first."""
-    target: Literal["prefer-replica", "primary"] | None = None
-    """The instance to read from. Defaults to `prefer-replica`."""
     max_rate: Quantity | None = None
     """Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default. Drills have their own
     limit.
@@ -100,7 +97,7 @@ class BackupScheduleSpec(Model):
     `matriarch.dev/drill` starts a drill.
     """
 
-    rules: ClassVar[tuple[Rule, ...]] = (*CRON, INCREMENTAL, *DIRECTORY, MAX_RATE)
+    rules: ClassVar[tuple[Rule, ...]] = (*CRON, *BackupOptions.rules)
 
 
 class Expiring(Model):

@@ -2,42 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Annotated, ClassVar, Literal
+from typing import Annotated, ClassVar
 
 from pydantic import Field
 
-from matriarch.api.backup.options import DIRECTORY, INCREMENTAL, MAX_RATE, Format, Incremental, Jobs
-from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, StoreName
-from matriarch.api.model import LIST_ATOMIC, ClusterName, Column, Int64, Kind, Model, Quantity, Resource, Rule, Time
+from matriarch.api.backup.options import BackupOptions
+from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef
+from matriarch.api.model import LIST_ATOMIC, Column, Int64, Kind, Model, Resource, Rule, Time
 from matriarch.api.status import AGE, MESSAGE, Failure, OneShot, Progress, Status
 
 MAX_WARNINGS = 10  # maximum number in the status
 MAX_WARNING_LENGTH = 512
 
 
-class BackupSpec(OneShot):
+class BackupSpec(BackupOptions, OneShot):
     """What to back up, how and where."""
 
-    cluster: ClusterName
-    """The DatabaseCluster, in the same namespace."""
-    method: Literal["logical", "physical"] | None = None
-    """`logical` (default) dumps SQL. `physical` copies data files and suits large databases. A multi-primary or sharded
-    cluster has only `physical`.
-    """
-    format: Format | None = None
-    """Logical format: `plain` (default) is one SQL file; `directory` dumps large tables in parallel."""
-    jobs: Jobs | None = None
-    """Parallel sessions for `directory` backup and restore. Defaults to 2."""
-    incremental: Incremental | None = None
-    """Makes a physical backup incremental; `{}` uses the defaults. If unset, the backup is full."""
-    store: StoreName | None = None
-    """A store in the cluster's `spec.backup.stores`. Defaults to the first."""
-    target: Literal["prefer-replica", "primary"] | None = None
-    """The instance to read from. Defaults to `prefer-replica`."""
-    max_rate: Quantity | None = None
-    """Read limit in uncompressed bytes per second, such as `20Mi`. Unlimited by default."""
-
-    rules: ClassVar[tuple[Rule, ...]] = (*OneShot.rules, INCREMENTAL, *DIRECTORY, MAX_RATE)
+    rules: ClassVar[tuple[Rule, ...]] = (*OneShot.rules, *BackupOptions.rules)
 
 
 class PhysicalBackup(Model):

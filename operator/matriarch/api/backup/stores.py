@@ -284,7 +284,9 @@ class Encryption(Model):
     """Backups are encrypted unless explicitly disabled."""
 
     key_secret: EncryptionKeyRef | None = None
-    """Defaults to a key generated in the Secret `<cluster>-backup-key`. Keep a copy elsewhere."""
+    """Defaults to the Secret `<cluster>-backup-key`. Create it and keep a copy elsewhere: the operator generates it
+    only for `local` stores.
+    """
     disabled: Annotated[str, Field(max_length=64)] | None = None
     """Set to `i-accept-plaintext-backups` to store backups unencrypted."""
 
@@ -374,8 +376,8 @@ class Shipping(Model):
     """Ships a SQLite database's changes to a store, for point-in-time recovery (PITR)."""
 
     method: Literal["pages", "litestream"] | None = None
-    """`pages` stores changed pages, encrypted like the backups. `litestream` (default) costs less CPU for a busy file
-    of several GB, but cannot encrypt.
+    """`pages` stores changed pages, encrypted like the backups. `litestream` costs less CPU for a busy file of several
+    GB, but cannot encrypt. Defaults to `pages`, unless `unencrypted` is set.
     """
     unencrypted: Literal["i-accept-plaintext-backups"] | None = None
     """For `litestream`, it must be `i-accept-plaintext-backups`. Backups stay encrypted."""
@@ -386,10 +388,10 @@ class Shipping(Model):
 
     rules: ClassVar[tuple[Rule, ...]] = (
         Rule(
-            cel="has(self.unencrypted) || (has(self.method) && self.method == 'pages')",
+            cel="has(self.unencrypted) || !has(self.method) || self.method == 'pages'",
             message="Litestream cannot encrypt: set method to pages, or unencrypted to i-accept-plaintext-backups",
             field=".unencrypted",
-            broken=lambda s: s.unencrypted is None and s.method != "pages",
+            broken=lambda s: s.unencrypted is None and s.method == "litestream",
         ),
     )
 
@@ -400,7 +402,10 @@ def _cannot_ship(store: ClusterStore) -> bool:
     return store.gcs is not None and (store.gcs.endpoint or "").startswith("https:")
 
 
-_NO_LITESTREAM = "!has(self.shipping) || (has(self.shipping.method) && self.shipping.method == 'pages')"
+_NO_LITESTREAM = (
+    "!has(self.shipping) || !has(self.shipping.unencrypted)"
+    " || (has(self.shipping.method) && self.shipping.method == 'pages')"
+)
 _SHIPS_TO = "s.name == (has(self.shipping.store) ? self.shipping.store : self.stores[0].name)"
 
 
@@ -422,7 +427,9 @@ class BackupSettings(Model):
     is not `local`.
     """
     shipping: Shipping | None = None
-    """For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`. Disabled by default."""
+    """For SQLite only. Changes are shipped every `replication.syncIntervalMilliseconds`. If unset, a cluster that was
+    created by release 0.8 or later ships pages to its first bucket, unless `walArchive.enabled` is false.
+    """
     job_memory: Quantity | None = None
     """Minimum memory limit of backup and restore Jobs, such as `2Gi` for rows over 50 MB of text. The default grows
     with database size, from 256Mi.
@@ -475,7 +482,7 @@ class BackupSettings(Model):
 
     @property
     def ships_pages(self) -> bool:
-        return self.shipping is not None and self.shipping.method == "pages"
+        return self.shipping is not None and (self.shipping.unencrypted is None or self.shipping.method == "pages")
 
     @property
     def shipping_store(self) -> ClusterStore | None:

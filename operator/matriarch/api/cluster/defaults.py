@@ -15,13 +15,14 @@ from matriarch.api.backup.stores import (
     BackupStore,
     ClusterStore,
     EncryptionKeyRef,
+    Shipping,
     source_store,
 )
 from matriarch.api.cluster.bootstrap import ClusterBootstrap
 from matriarch.api.cluster.replica import SourceArchive
 from matriarch.api.cluster.replication import HealthCheck, Replication
 from matriarch.api.cluster.rules import never_primary
-from matriarch.api.cluster.spec import DatabaseClusterSpec
+from matriarch.api.cluster.spec import DatabaseCluster, DatabaseClusterSpec
 from matriarch.common.units import quantity
 from matriarch.postgres.config.pgbouncer_parameters import fold_into_fields
 from matriarch.postgres.config.reserved_parameters import without_low_limits
@@ -51,6 +52,7 @@ class PoolerDefaults:
     suffixes: tuple[Literal["rw", "ro"], ...]
     instances: int
     pool_mode: Literal["transaction", "session"]
+    reset_sessions: bool
     min_connections: int
     max_connections: int
     max_clients: int
@@ -179,6 +181,7 @@ def pooler(spec: DatabaseClusterSpec) -> PoolerDefaults | None:
         suffixes=("rw", "ro") if asked.mode == "both" else (asked.mode or "rw",),
         instances=asked.instances or 2,
         pool_mode=asked.pool_mode or "transaction",
+        reset_sessions=asked.reset_sessions is not False,
         min_connections=2 if asked.min_connections is None else asked.min_connections,
         max_connections=asked.max_connections or 10,
         max_clients=asked.max_clients or 1000,
@@ -249,6 +252,29 @@ def backup_key(cluster: str, settings: BackupSettings, store: ClusterStore) -> E
         return None
     key = asked.key_secret if asked is not None else None
     return EncryptionKeyRef(name=key.name if key else f"{cluster}-backup-key", key=(key.key if key else None) or "key")
+
+
+def ships_by_default(cluster: DatabaseCluster) -> bool:
+    """Return whether this SQLite cluster is new, or was when it got this default. Others ship only on request."""
+    status = cluster.status
+    return status.system_identifier is None or bool(status.sqlite and status.sqlite.ships_by_default)
+
+
+def with_default_shipping(cluster: DatabaseCluster) -> BackupSettings | None:
+    """Return `spec.backup` of a SQLite cluster, with changed pages for the first bucket if it asks for nothing else."""
+    settings = cluster.spec.backup
+    if settings is None or settings.shipping is not None or settings.wal_archive is not None:
+        return settings  # SQLite accepts only a disabled `walArchive`.
+    bucket = next((store.name for store in settings.stores if store.local is None), None)
+    if bucket is None or not ships_by_default(cluster):
+        return settings
+    return settings.model_copy(update={"shipping": Shipping(store=bucket)})
+
+
+def shipping_settings(cluster: DatabaseCluster) -> BackupSettings | None:
+    """Like `with_default_shipping`, but the default counts only once the status shows that the cluster applies it."""
+    is_shipping = cluster.status.sqlite is not None and cluster.status.sqlite.shipping is not None
+    return with_default_shipping(cluster) if is_shipping else cluster.spec.backup
 
 
 def fill(name: str, spec: DatabaseClusterSpec) -> ClusterDefaults:

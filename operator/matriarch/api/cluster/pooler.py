@@ -54,8 +54,8 @@ class Pooler(Model):
     causes no client errors.
     """
     reset_sessions: bool | None = None
-    """In `transaction` mode, discards settings, the role, temporary tables and cursors after every transaction, so that
-    no client inherits them. Defaults to true once a Database has declared row security. A change replaces the Pods.
+    """In `transaction` mode, discards the session's state after every transaction, so that no client inherits another's
+    settings, role or temporary tables. Defaults to true.
     """
     min_connections: Annotated[int, Field(ge=0, le=1000)] | None = None
     """Minimum connections of an active pool. Defaults to 2."""

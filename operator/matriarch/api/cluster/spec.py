@@ -12,7 +12,7 @@ from pydantic import Field
 
 from matriarch.api.backup.stores import BackupSettings
 from matriarch.api.cluster.autoscaling import AUTOSCALING_SPEC, Autoscaling
-from matriarch.api.cluster.bootstrap import FROM_STORE_NEEDS_STORE, ClusterBootstrap
+from matriarch.api.cluster.bootstrap import BOOTSTRAP_SPEC, ClusterBootstrap
 from matriarch.api.cluster.cache import Cache
 from matriarch.api.cluster.containers import (
     CONTAINER_RULES,
@@ -159,7 +159,7 @@ class DatabaseClusterSpec(Model):
     hibernate: bool | None = None
     """Stops all instances, poolers and schedules, and keeps the data. Defaults to false."""
 
-    rules: ClassVar[tuple[Rule, ...]] = (*CLUSTER_SPEC, *CONTAINER_RULES, *AUTOSCALING_SPEC, FROM_STORE_NEEDS_STORE)
+    rules: ClassVar[tuple[Rule, ...]] = (*CLUSTER_SPEC, *CONTAINER_RULES, *AUTOSCALING_SPEC, *BOOTSTRAP_SPEC)
 
 
 class DatabaseCluster(Resource):

@@ -38,10 +38,8 @@ _POSTGRESQL_ONLY = {
     "monitoring.queries": "custom metrics are read from a PostgreSQL server",
     "superuserAccess": "SQLite has no roles",
     "passwords": "SQLite has no roles",
-    "bootstrap": "SQLite has no roles or database names, and needs a Restore in place of fromStore",
     "pooler": _NO_SERVER,
     "services": _NO_SERVER,
-    "backup.walArchive": "it archives PostgreSQL's WAL",
 }
 """The spec fields that SQLite refuses, each with the reason."""
 
@@ -67,6 +65,18 @@ def _refuse(path: str, reason: str) -> Rule:
 
 SQLITE_SPEC: tuple[Rule, ...] = (
     *(_refuse(path, why) for path, why in _POSTGRESQL_ONLY.items()),
+    Rule(
+        cel=f"!{IS_SQLITE} || !has(self.backup) || !has(self.backup.walArchive)"
+        " || (has(self.backup.walArchive.enabled) && !self.backup.walArchive.enabled)",
+        message="backup.walArchive does not apply to engine sqlite, because it archives PostgreSQL's WAL: remove it",
+        field=".backup.walArchive",
+        broken=lambda s: (
+            s.engine == "sqlite"
+            and s.backup is not None
+            and s.backup.wal_archive is not None
+            and s.backup.wal_archive.enabled is not False
+        ),
+    ),
     Rule(
         cel=f"{IS_SQLITE} || !has(self.backup) || !has(self.backup.shipping)",
         message="backup.shipping applies only to engine sqlite: for PostgreSQL, use backup.walArchive",
@@ -104,4 +114,6 @@ class SqliteStatus(Model):
     """Free space on the volume."""
     checked_at: Time | None = None
     """End of the last integrity check."""
+    ships_by_default: bool | None = None
+    """Set for a cluster that was created by release 0.8 or later. See `spec.backup.shipping`."""
     shipping: ShippingStatus | None = None

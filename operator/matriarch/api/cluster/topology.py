@@ -83,7 +83,7 @@ class Sharded(Model):
     """Settings of mode `sharded`."""
 
     engine: Literal["citus", "fdw"] | None = None
-    """Defaults to `citus` if the image has it, and otherwise to `fdw`. Fixed once chosen."""
+    """Defaults to `citus`, which needs an image that has it. Fixed once chosen."""
     shards: Annotated[int, Field(ge=1, le=32)] | None = None
     """Defaults to 2. Each shard is a cluster `<name>-sN`. A change moves data online."""
     buckets: Annotated[int, Field(ge=1, le=128)] | None = None

@@ -54,6 +54,8 @@ def _needs_mode(path: str, mode: str) -> Rule:
     )
 
 
+HAS_MEMBERS = _is(None)
+"""CEL for a rule on the cluster's spec."""
 _BUCKETS = "replication.sharded.buckets"
 _SHARDS = "replication.sharded.shards"
 _ENGINE = "replication.sharded.engine"

@@ -11,6 +11,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import NO_EVIDENCE
+from matriarch.postgres.failure_causes import blame_for
 
 _MAX_ERROR_LENGTH = 400  # characters
 _MAX_OUTPUT_BYTES = 1 << 20  # Bytes kept from the start of pg_amcheck's output.
@@ -48,6 +49,7 @@ async def amcheck(
     reports = [report for report in reports if report.strip()] or [child.error_message]
     damage = [report for report in reports if _DAMAGE.search(report)]
     text = " ".join("".join(damage or reports).split())[:_MAX_ERROR_LENGTH]
-    if is_loaded or not damage:
-        text = f"{text.rstrip('.')}. {NO_EVIDENCE}"
-    raise Corrupt(f"pg_amcheck failed on {what}: {text}", reason=Reason.VERIFICATION_FAILED)
+    message = f"pg_amcheck failed on {what}: {text}"
+    if is_loaded or not damage or blame_for(text) == "machine":
+        raise Corrupt(f"{message.rstrip('.')}. {NO_EVIDENCE}", reason=Reason.VERIFICATION_FAILED, blame="machine")
+    raise Corrupt(message, reason=Reason.VERIFICATION_FAILED)

@@ -149,6 +149,7 @@ def _check_integrity(connection: apsw.Connection, what: str) -> Integrity:
             f"In {what}, an index differs from its table: {result.faults[0]}. It uses an expression or a collation, "
             f"which the application may define differently. Run PRAGMA integrity_check there. {NO_EVIDENCE}",
             reason=error.reason,
+            blame="machine",
         )
     raise error
 

@@ -2,7 +2,8 @@
 
 SQLite's locks reveal every connection in WAL mode, also in other containers, but an idle connection in rollback-journal
 mode holds no lock. Two more probes find those. The list of open files names the processes that this user can see. On
-Linux, the kernel grants a write lease only on a file that is not open elsewhere, in any container.
+Linux, the kernel grants a write lease only on a file that is not open elsewhere, in any container. It does so
+only for the file's owner, so another user cannot rule out an idle connection.
 """
 
 from __future__ import annotations
@@ -51,6 +52,14 @@ def locked(path: Path) -> Iterator[None]:
         yield
 
 
+def may_miss_connections(path: Path) -> bool:
+    """Return whether an idle connection could be open although `require_unused` has passed."""
+    if path.stat().st_uid == os.geteuid():
+        return False
+    with path.open("rb") as file:
+        return _lease_denied(file.fileno()) is None  # as for root in a container, which lacks CAP_LEASE
+
+
 def require_not_replaced(path: Path) -> None:
     """Raise Refused (StaleDatabase) if another process has open a deleted file of this path. Only Linux shows that."""
     if not Path("/proc/self/fd").is_dir():
@@ -97,16 +106,16 @@ def _refers_to(link: Path, name: str, status: os.stat_result) -> bool:
         return False
 
 
-def _lease_denied(descriptor: int) -> bool:
-    """Return whether the kernel denies a write lease. False if it cannot tell, as for a file of another user."""
+def _lease_denied(descriptor: int) -> bool | None:
+    """Return whether the kernel denies a write lease. None if it cannot tell, as for a file of another user."""
     if not (hasattr(fcntl, "F_SETLEASE") and hasattr(fcntl, "F_SETSIG")):
-        return False
+        return None
     try:
         fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)  # the default, SIGIO, would end this process
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
         fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
     except OSError as error:
-        return isinstance(error, BlockingIOError)
+        return True if isinstance(error, BlockingIOError) else None
     return False
 
 

@@ -23,9 +23,9 @@ from pathlib import Path
 from matriarch.backup.sqlite.pod_monitor import Monitor
 from matriarch.backup.sqlite.pod_volume import create_database
 from matriarch.common.errors import MatriarchError
-from matriarch.common.jsonclass import encode
 from matriarch.common.logs import configure_logging
 from matriarch.common.reasons import Reason
+from matriarch.common.records import without_defaults
 from matriarch.decide.sqlite.report import PORT, READY_PATH, STATUS_PATH, Fault, Report
 
 log = logging.getLogger("matriarch.sqlite")
@@ -61,7 +61,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.send_response(HTTPStatus.OK)
             self.send_header("Content-Type", "application/json")
             self.end_headers()
-            self.wfile.write(json.dumps(encode(report)).encode())
+            self.wfile.write(json.dumps(without_defaults(report)).encode())
 
     def log_message(self, *_: object) -> None:
         """Log no requests: the probes alone would fill the log."""

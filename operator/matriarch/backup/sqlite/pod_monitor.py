@@ -23,7 +23,7 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.files import file_size
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.report import Fault, Report
-from matriarch.jobs.litestream import PAGES_RUN_FOLDER, RUN_FOLDER
+from matriarch.jobs.shipping_spec import PAGES_RUN_FOLDER, RUN_FOLDER
 from matriarch.sql.sqlite import check_request, database
 from matriarch.sql.sqlite.integrity import check_integrity, check_length, require_intact
 from matriarch.sql.sqlite.reading import Snapshot, read_snapshot

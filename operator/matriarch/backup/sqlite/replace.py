@@ -3,6 +3,9 @@
 SQLite applies any -wal or -journal file that it finds beside a database, even that of an earlier file. The old database
 is therefore first made self-contained. Its -wal, -shm and -journal files are then removed, and one rename switches to
 the new file.
+
+An idle connection would keep reading the file that was renamed away. Where one cannot be ruled out, SQLite writes the
+new pages into the old file instead, in one transaction, which every connection notices.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.files import fsync
 from matriarch.common.folder_owner import inherit_owner
 from matriarch.common.reasons import Reason
-from matriarch.sql.sqlite.database import translate_errors
+from matriarch.sql.sqlite.database import open_copy, translate_errors
 
 _LOGS = ("-wal", "-journal")
 
@@ -41,6 +44,9 @@ def replace_database(path: Path, checked: Path, *, keep_old: bool = True) -> Pat
             _switch(path, checked, kept_path)
             return None
         in_use.require_unused(path)
+        if in_use.may_miss_connections(path):
+            _overwrite(path, checked, kept_path)
+            return kept_path
         _copy_permissions(path.stat(), checked)
         self_contained = _apply_logs(path)
         with in_use.locked(path):
@@ -50,6 +56,37 @@ def replace_database(path: Path, checked: Path, *, keep_old: bool = True) -> Pat
                 _keep(path, kept_path)
             _switch(path, checked, kept_path)
     return kept_path
+
+
+def _overwrite(path: Path, checked: Path, kept_path: Path | None) -> None:
+    try:
+        _write_pages(path, checked, kept_path)
+    except (apsw.CorruptError, apsw.NotADBError):
+        # SQLite cannot start a transaction in this file, but it can in an empty one.
+        with in_use.locked(path):
+            if kept_path is not None and not kept_path.exists():
+                _copy(path, kept_path)
+            _remove_logs(path, kept_path)
+            os.truncate(path, 0)
+        _write_pages(path, checked, None)
+    checked.unlink()
+
+
+def _write_pages(path: Path, checked: Path, kept_path: Path | None) -> None:
+    try:
+        with (
+            contextlib.closing(open_copy(checked)) as source,
+            contextlib.closing(apsw.Connection(str(path), flags=apsw.SQLITE_OPEN_READWRITE)) as target,
+        ):
+            # In WAL mode, the page size could not change. The new first page sets the journal mode again.
+            target.execute("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = DELETE").fetchall()
+            target.execute("BEGIN EXCLUSIVE; COMMIT")  # The lock stays, so the kept file has the last write.
+            if kept_path is not None:
+                _copy(path, kept_path)
+            with target.backup("main", source, "main") as backup:
+                backup.step()
+    except apsw.BusyError:
+        raise in_use.in_use(path) from None
 
 
 def _unused_name(path: Path) -> Path:
@@ -106,22 +143,30 @@ def _keep(path: Path, kept_path: Path) -> None:
     except OSError as error:
         if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS):
             raise
-        # The file system has no hard links. Another process copies, because closing the file here would unlock it.
-        copy = subprocess.run(["cp", "-p", path, kept_path], capture_output=True, timeout=3600, check=False)
-        if copy.returncode:
-            kept_path.unlink(missing_ok=True)
-            raise OSError(f"it cannot be copied to {kept_path}") from None
-        fsync(kept_path)
+        _copy(path, kept_path)  # The file system has no hard links.
+
+
+def _copy(path: Path, kept_path: Path) -> None:
+    """Another process copies, because closing the file here would unlock it."""
+    copy = subprocess.run(["cp", "-p", path, kept_path], capture_output=True, timeout=3600, check=False)
+    if copy.returncode:
+        kept_path.unlink(missing_ok=True)
+        raise OSError(f"it cannot be copied to {kept_path}") from None
+    fsync(kept_path)
 
 
 def _switch(path: Path, checked: Path, kept_path: Path | None) -> None:
     fsync(checked)
+    _remove_logs(path, kept_path)
+    checked.replace(path)
+    fsync(path.parent)
+
+
+def _remove_logs(path: Path, kept_path: Path | None) -> None:
     for suffix in _LOGS:
         log = Path(f"{path}{suffix}")
         if kept_path is not None and _has_content(log):  # of a damaged or deleted database; it may help to salvage rows
             log.rename(f"{kept_path}{suffix}")
         log.unlink(missing_ok=True)
     Path(f"{path}-shm").unlink(missing_ok=True)
-    fsync(path.parent)
-    checked.replace(path)
     fsync(path.parent)

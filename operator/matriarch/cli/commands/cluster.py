@@ -9,7 +9,6 @@ import typer
 from matriarch.cli.commands.target import OR_INIT, database_url
 from matriarch.cli.options import PROMOTION_TIMEOUT, ClusterName, Json, Name, Namespace, Yes, wants_json
 from matriarch.cli.settings.project import DATABASE_NAMES, Project
-from matriarch.cli.startup import api_client_imports
 from matriarch.cli.terminal import usage
 
 PromotionTimeout = Annotated[float, typer.Option("--timeout", min=1, help="Maximum time to wait, in seconds.")]
@@ -34,8 +33,7 @@ def status(
 
         show_project(as_json=wants_json(output))
         return
-    with api_client_imports():
-        from matriarch.cli.kubernetes import cluster, status_watch
+    from matriarch.cli.kubernetes import cluster, status_watch
 
     show_status = status_watch.watch if watch else cluster.status
     show_status(name, namespace, as_json=wants_json(output))
@@ -47,8 +45,7 @@ def list_(
     output: Json = "text",
 ) -> None:
     """List the clusters in one or all namespaces."""
-    with api_client_imports():
-        from matriarch.cli.kubernetes import cluster
+    from matriarch.cli.kubernetes import cluster
 
     cluster.list_clusters(namespace, all_namespaces=all_namespaces, as_json=wants_json(output))
 
@@ -100,7 +97,6 @@ def restart(name: ClusterName, namespace: Namespace = None, output: Json = "text
 
     Pods are replaced one at a time. The primary is replaced last, after a switchover. The command does not wait.
     """
-    with api_client_imports():
-        from matriarch.cli.kubernetes import cluster as kubernetes_cluster
+    from matriarch.cli.kubernetes import cluster as kubernetes_cluster
 
     kubernetes_cluster.restart(name, namespace, as_json=wants_json(output))

@@ -40,9 +40,7 @@ def import_settings(
         typer.Option("--env-file", help="A .env file to read instead of the environment. Repeatable; the last wins."),
     ] = None,
     volume: Annotated[str, typer.Option("--volume", help="Volume size for BACKUP_LOCAL.")] = "50Gi",
-    printed: Annotated[
-        bool, typer.Option("--dry-run", "--print", help="Print the manifests instead of applying them.")
-    ] = False,
+    printed: Annotated[bool, typer.Option("--dry-run", help="Print the manifests instead of applying them.")] = False,
     storage: Annotated[
         str | None,
         typer.Option("--storage", help="With --dry-run: print a complete new cluster with this volume size."),
@@ -58,6 +56,7 @@ def import_settings(
     A bucket also gets continuous protection, unless BACKUP_CONTINUOUS is false.
     """
     from matriarch.cli.settings_import.translation import translate
+    from matriarch.decide.backup.encryption import uses_default_key
 
     if not _CLUSTER_NAME.fullmatch(name):
         usage("NAME must have at most 40 characters of a-z, 0-9 and -, and start with a letter.")
@@ -76,6 +75,8 @@ def import_settings(
     if printed:
         translation = translation.protected(translation.replication)
         _print(translation, namespace, storage, hide_secrets=sys.stdout.isatty() and not show_secrets)
+        if translation.backup is not None and uses_default_key(translation.backup.spec):
+            _ask_for_key(translation, namespace)
     else:
         translation = _apply(translation, namespace)
     _report(translation.notes)
@@ -120,6 +121,16 @@ def _read_gcs_key(variables: Mapping[str, str], files: list[Path], *, required: 
     return GCS_KEY_PLACEHOLDER
 
 
+def _ask_for_key(translation: Translation, namespace: str | None) -> None:
+    from matriarch.decide.backup.encryption import default_secret_name, key_command
+
+    command = key_command(default_secret_name(translation.cluster), namespace=namespace)
+    translation.notes.warnings.append(
+        "The cluster waits for the key of its bucket, because the operator generates none. Create one, and keep its "
+        f"file outside Kubernetes: {command}"
+    )
+
+
 def _report(notes: Notes) -> None:
     for label, lines in (
         ("default", notes.defaulted),
@@ -155,6 +166,7 @@ def _apply(translation: Translation, namespace: str | None) -> Translation:
     from matriarch.cli.kubernetes.cluster import call, get_cluster
     from matriarch.cli.recover.diagnose import read_cluster
     from matriarch.cli.settings_import.replication import fit_to_cluster
+    from matriarch.decide.backup.encryption import default_secret_name, uses_default_key
 
     async def apply(kube: Kube, current_namespace: str) -> tuple[Translation, list[Object]]:
         cluster = await get_cluster(kube, current_namespace, translation.cluster)
@@ -172,6 +184,10 @@ def _apply(translation: Translation, namespace: str | None) -> Translation:
             obj["metadata"]["namespace"] = current_namespace
             # Server-side apply leaves the cluster's other stores and fields to their own managers.
             await kube.apply(obj, manager="matriarch-import")
+        applied = await get_cluster(kube, current_namespace, translation.cluster)
+        secret = await kube.get("Secret", current_namespace, default_secret_name(translation.cluster))
+        if secret is None and uses_default_key(applied["spec"].get("backup", {})):
+            _ask_for_key(fitted, current_namespace)
         return fitted, fitted.manifests(replication)
 
     applied, objects = call(apply, namespace)

@@ -19,16 +19,17 @@ def init(
     ] = None,
     store: Annotated[
         str | None,
-        typer.Option(help=f"An {STORE_URL_HELP}, or a directory. Defaults to .matriarch/backups."),
+        typer.Option(help=f"An {STORE_URL_HELP}, or a directory. Defaults to one in ~/.local/share/matriarch."),
     ] = None,
     yes: Yes = False,
 ) -> None:
     """Set up the project in this folder, and take its first backup.
 
     It finds the database in the application's settings, in a Compose file or as a SQLite file, and asks if there are
-    several. It makes a key, saves the settings in matriarch.env, and keeps keys and copies of data out of Git. In a
-    terminal, it offers continuous backups. Nothing is overwritten, and no backup is taken if a store already has one.
-    Afterwards, backup, backups, restore, status, doctor, migrate, dashboard and serve need no options.
+    several. It saves the settings in matriarch.env, and makes a key outside the work tree. Before a bucket gets a
+    backup, you confirm that you have saved that key. In a terminal, it offers continuous backups. Nothing is
+    overwritten, and no backup is taken if a store already has one. Afterwards, backup, backups, restore, status,
+    doctor, migrate, dashboard and serve need no options.
     """
     from matriarch.cli.project.setup import set_up
 

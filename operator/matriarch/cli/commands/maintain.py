@@ -52,8 +52,8 @@ def maintain(
 
     Exits with 1 if a task fails or does not finish, or a finding needs attention.
     """
+
     from matriarch.cli import insights_output as out
-    from matriarch.common.documents import to_document
     from matriarch.decide.maintenance.report import format_report
     from matriarch.decide.maintenance.tasks import select_tasks
 
@@ -86,4 +86,4 @@ def maintain(
 
         report = maintain_database(url, Options(tasks, tuple(cleanup or ()), dry_run, timeout, store, endpoint))
         save_report(url, report)
-    out.show_report(to_document(report), format_report(report), ok=report.result == "Clean", as_json=as_json)
+    out.show_report(report, format_report(report), ok=report.result == "Clean", as_json=as_json)

@@ -207,12 +207,13 @@ def deploy(
         bool | None,
         typer.Option(
             "--rehearse/--no-rehearse",
-            help="Run the migrations on a copy restored from the backup first. The default for --tool command.",
+            help="Run the migrations on a copy restored from the backup first. By default, a COMMAND is rehearsed, "
+            "and so are files that may change existing data.",
         ),
     ] = None,
     wait_timeout: Annotated[float, typer.Option(min=0, help="Seconds to wait for another deploy to finish.")] = 600,
 ) -> None:
-    """Back up the database and apply the pending migrations.
+    """Back up the database, rehearse the pending migrations if they may change data, and apply them.
 
     Needs a store or --no-backup.
     """
@@ -244,7 +245,7 @@ def deploy(
         migrate.deploy(
             migrations,
             backup,
-            rehearse=bool(rehearse),
+            rehearse=rehearse,
             allow_destructive=allowed,
             allow_missing=options.allow_missing,
             timeouts=timeouts,
@@ -256,7 +257,7 @@ def deploy(
     if not is_unguarded:
         migration_command.confirm_rehearsal(migrations, yes=options.yes)
     migration_command.deploy(
-        database.url, migrations, backup, rehearse=not is_unguarded, allow_destructive=allowed, as_json=options.as_json
+        database.url, migrations, backup, rehearse=rehearse, allow_destructive=allowed, as_json=options.as_json
     )
 
 

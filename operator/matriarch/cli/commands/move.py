@@ -13,7 +13,7 @@ from matriarch.cli.terminal import usage
 
 
 def move(
-    source: Annotated[str, typer.Option("--url", "--from", help="The SQLite database, such as file:./dev.db.")],
+    source: Annotated[str, typer.Option("--url", help="The SQLite database, such as file:./dev.db.")],
     to: Annotated[
         str | None,
         typer.Option("--to", envvar="DATABASE_URL", help="postgresql:// URL of the target, as the tables' owner."),
@@ -54,9 +54,7 @@ def move(
         str | None,
         typer.Option("--time-zone", help="Zone of times without an offset that become timestamptz. Default: UTC."),
     ] = None,
-    check: Annotated[
-        bool, typer.Option("--dry-run", "--check", help="Only report what cannot move. Write nothing.")
-    ] = False,
+    check: Annotated[bool, typer.Option("--dry-run", help="Only report what cannot move. Write nothing.")] = False,
     report: Annotated[
         Path | None, typer.Option("--report", help="Write every finding to this file, one JSON object per line.")
     ] = None,

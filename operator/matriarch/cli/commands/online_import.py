@@ -55,7 +55,7 @@ def run_action(
     name: Name = None,
     source: Annotated[
         str | None,
-        typer.Option("--url", "--from", help="postgresql:// URL of the source. With NAME, also a cluster's name."),
+        typer.Option("--url", help="postgresql:// URL of the source. With NAME, also a cluster's name."),
     ] = None,
     to: Annotated[str | None, typer.Option("--to", help="postgresql:// URL of an empty database.")] = None,
     from_peer: Annotated[

@@ -39,7 +39,7 @@ def recover(
     in_place: Annotated[
         bool, typer.Option("--in-place", help="Replace corrupt data instead of restoring into a copy.")
     ] = False,
-    backup: Annotated[str | None, typer.Option("--backup", "--from", help="Name of the Backup to start from.")] = None,
+    backup: Annotated[str | None, typer.Option("--backup", help="Name of the Backup to start from.")] = None,
     restore_file: Annotated[
         Path | None, typer.Option("--restore-file", help="A Restore manifest that names the store to restore from.")
     ] = None,

@@ -30,9 +30,7 @@ def plan(
         str | None, typer.Option("--url", help="postgresql://…, instead of NAME. Defaults to DATABASE_URL.")
     ] = None,
     new: Annotated[str | None, typer.Option("--as", help="Name of the new cluster. Defaults to NAME-MODE.")] = None,
-    backup: Annotated[
-        str | None, typer.Option("--backup", "--from", help="Convert this Backup instead of a new one.")
-    ] = None,
+    backup: Annotated[str | None, typer.Option("--backup", help="Convert this Backup instead of a new one.")] = None,
     writers: Annotated[int, typer.Option("--writers", min=2, max=3, help="Number of writers.")] = 2,
     engine: Annotated[str | None, typer.Option("--engine", help="citus or fdw. Defaults to citus.")] = None,
     shards: Annotated[int, typer.Option("--shards", min=1, max=32, help="Number of shards.")] = 2,
@@ -107,7 +105,7 @@ def plan(
 def export(
     sources: Annotated[
         list[str],
-        typer.Option("--url", "--from", help="postgresql:// URL of the coordinator. For writers, repeat it for each."),
+        typer.Option("--url", help="postgresql:// URL of the coordinator. For writers, repeat it for each."),
     ],
     to: Annotated[str, typer.Option("--to", help="postgresql:// URL of an ordinary database with the same tables.")],
     replace: Annotated[bool, typer.Option("--replace", help="Delete the target's rows, such as seed rows.")] = False,

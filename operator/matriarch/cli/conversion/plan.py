@@ -9,7 +9,7 @@ from datetime import datetime
 
 from matriarch.cli.conversion.survey import PlanOptions, Survey
 from matriarch.common.errors import Refused
-from matriarch.common.topology_limits import MAX_NAME, UNTESTED_VERSIONS
+from matriarch.common.topology_limits import CITUS_POSTGRES_VERSION, MAX_NAME, UNTESTED_VERSIONS
 from matriarch.decide.topology.members import member_parameters, role_of, wanted_members
 from matriarch.jobs.topology_spec import Topology
 from matriarch.kube.client import Object
@@ -98,12 +98,13 @@ def plan_conversion(
     cluster = manifest("DatabaseCluster", target, spec)
     obstacles += _spec_problems(spec, survey, options.mode)
     notes += left_out
-    if survey.topology.engine == "citus" and "image" not in spec:
+    needs_operators_image = survey.topology.engine == "citus" and "image" not in spec
+    if needs_operators_image and int(spec["version"]) > int(CITUS_POSTGRES_VERSION) and not survey.has_citus:
+        obstacles.append(f"The operator's Citus image is only for PostgreSQL {CITUS_POSTGRES_VERSION}. {_CHOOSE_IMAGE}")
+    elif needs_operators_image:
         notes.append(f"The new cluster needs the image that the Helm value citus.image names. {_CHOOSE_IMAGE}")
     elif survey.topology.engine == "citus" and not (options.image or survey.has_citus):
         obstacles.append(f"The new cluster would inherit spec.image, which has no Citus. {_CHOOSE_IMAGE}")
-    elif survey.topology.engine == "citus":
-        notes.append(f"If {spec['image']} is from before Matriarch 0.7, rebuild it.")
     return ConversionPlan(
         manifests=[*manifests, restore], cluster=cluster, obstacles=obstacles, notes=notes, changes=survey.changes
     )

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, replace
 from typing import cast
 
 from matriarch.cli.terminal import usage
-from matriarch.common.topology_limits import CITUS_POSTGRES_VERSION
 from matriarch.jobs.topology_spec import EngineName, Table, Topology
 from matriarch.kube.client import Object
 from matriarch.sql.sessions import Connection
@@ -20,7 +19,7 @@ from matriarch.topology.citus.review.run import (
     review_database,
 )
 from matriarch.topology.citus.rules import keys_to_accept
-from matriarch.topology.conversion.obstacles import default_engine, read_obstacles
+from matriarch.topology.conversion.obstacles import read_obstacles
 from matriarch.topology.conversion.shard_keys import read_proposal
 from matriarch.topology.engine import Obstacle
 
@@ -38,10 +37,7 @@ _ENGINE_NOTES = {
     "checked: read docs/advanced/fdw.md, and test it on a converted copy.",
     "citus": f"The application's queries were not checked: read {GUIDE}, and test it on a converted copy.",
 }
-_NO_CITUS_IMAGE = (
-    f"This plan uses fdw, because the operator's Citus image is only for PostgreSQL {CITUS_POSTGRES_VERSION} without "
-    "spec.image. Most applications need Citus: name an image that has it with --image."
-)
+_HAS_CITUS = "SELECT EXISTS (SELECT FROM pg_catalog.pg_available_extensions WHERE name = 'citus')"
 _REFERENCE_TABLES = (
     "The tables in referenceTables are copied only because a function, rule, policy or column depends on them. To keep "
     "one on the coordinator, drop that object, plan again, and create it again after the conversion."
@@ -93,24 +89,14 @@ def parse_tables(entries: Sequence[str]) -> tuple[Table, ...]:
     return tuple(tables.values())
 
 
-def choose_engine(options: PlanOptions, source: Object | None, *, version: int, has_citus: bool) -> EngineName:
-    """Prefer Citus, unless the new cluster cannot get the operator's Citus image and has no other. Pure."""
-    if options.mode != "sharded":
-        return "pglogical"
-    if options.engine or options.image or has_citus:
-        return options.engine or "citus"
-    inherits_image = source is not None and "image" in source["spec"]
-    return "fdw" if inherits_image or version > int(CITUS_POSTGRES_VERSION) else "citus"
-
-
 async def survey_database(session: Connection, options: PlanOptions, source: Object | None) -> Survey:
     """`source` is the DatabaseCluster, or None for a URL."""
     (database,) = await session.fetch(_DATABASE)
     is_sharded = options.mode == "sharded"
     whole_server = source is not None
     version = session.get_server_version().major
-    has_citus = await default_engine(session, options.mode) == "citus"
-    engine = choose_engine(options, source, version=version, has_citus=has_citus)
+    has_citus = await session.fetchval(_HAS_CITUS)
+    engine: EngineName = (options.engine or "citus") if is_sharded else "pglogical"
     listed = options.tables if is_sharded else ()
     if is_sharded and not listed:
         listed = await read_proposal(session, options.buckets, expect_tenants=engine == "citus")
@@ -134,8 +120,6 @@ async def survey_database(session: Connection, options: PlanOptions, source: Obj
         review = await review_database(session, topology)
     found = await read_obstacles(session, topology, whole_server=whole_server)
     notes = [_ENGINE_NOTES[topology.engine], *proposal_notes, *review.notes]
-    if engine == "fdw" and options.engine is None:
-        notes.insert(0, _NO_CITUS_IMAGE)
     if topology.reference_tables:
         notes.append(_REFERENCE_TABLES)
     if options.unenforced:

@@ -31,6 +31,7 @@ def environment(inherited: Mapping[str, str], folder: Path) -> dict[str, str]:
         "PYTHONUNBUFFERED": "1",  # keeps stdout and stderr in order
         "TMPDIR": str(folder),
         "XDG_STATE_HOME": str(folder / ".state"),
+        "XDG_DATA_HOME": str(folder / ".data"),
     }
 
 

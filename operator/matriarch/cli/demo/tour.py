@@ -85,8 +85,8 @@ def rehearse_harmful_migration(shell: Shell, rows: shop.Rows) -> None:
     print_line(f"$ tail -n 5 {file}", indent=3)
     for line in shop.ADD_ORDER_COUNTRY.splitlines()[-5:]:
         print_line(line, indent=5)
-    code, output = shell.run(f"migrate deploy --url {_URL} {_MIGRATIONS} {_STORE} --rehearse")
-    if code != Exit.DEGRADED or not re.search(r"^error: .*rehearsal.* lost ", output, re.MULTILINE):
+    code, output = shell.run(f"migrate deploy --url {_URL} {_MIGRATIONS} {_STORE}")
+    if code != Exit.DEGRADED or "--allow-destructive" not in output:
         raise _failed("the rehearsal did not report the lost orders")
     _require_rows(shell, rows)
     print_line(f"Checked: the rehearsal stopped it, and all {_describe(rows)} are unchanged.", indent=3)

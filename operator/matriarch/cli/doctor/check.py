@@ -6,14 +6,14 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
+from matriarch.common.records import Document
 from matriarch.reports.health import Assessment
 
 Area = Literal["migrations", "backups", "replication", "performance"]
 Result = Literal["pass", "warn", "fail", "skip"]
 
 
-@dataclass(frozen=True, slots=True)
-class Check:
+class Check(Document):
     name: str
     result: Result
     detail: str

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from matriarch.cli.doctor.check import Check, Fault, listed, or_pass
-from matriarch.decide.migration.advice import ROLLED_BACK, physical_rollback
+from matriarch.decide.migration.advice import physical_rollback
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,6 +18,7 @@ class MigrationHistory:
     changed: tuple[str, ...] = ()
     missing: tuple[str, ...] = ()
     failed: tuple[tuple[str, str], ...] = ()  # the name and the logged error
+    rolled_back: tuple[str, ...] = ()  # the failed ones that left nothing behind
     destructive: tuple[str, ...] = ()
     invalid_indexes: tuple[str, ...] = ()
     needs_baseline: bool = False
@@ -84,7 +85,7 @@ def _log_checks(facts: MigrationFacts) -> Iterator[Check]:
     method = "the annotation matriarch.dev/resolve" if facts.resource else "`matriarch migrate resolve`"
     for name, error in history.failed:
         step = f"Repair the database and mark the migration with {method}, or restore the backup."
-        if ROLLED_BACK in error or (facts.run is not None and ROLLED_BACK in facts.run.message):
+        if name in history.rolled_back:
             step = f"Correct or remove the file. To run it unchanged, mark it as rolled back with {method}."
         yield Check("logs", "fail", f"{name} failed. {error}".strip(), step)
     if history.invalid_indexes:

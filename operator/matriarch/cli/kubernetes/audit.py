@@ -16,7 +16,6 @@ from matriarch.cli.kubernetes.superuser import superuser_credentials
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
 from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.security.pooler import pods_without_reset
 from matriarch.decide.security.rules import audit_objects
 from matriarch.insights.security.postgresql import audit_postgresql
 from matriarch.kube.client import Object
@@ -43,8 +42,10 @@ async def _audit_one(kube: PodClient, cluster: Object) -> Audit:
     result = audit_objects(facts)
     if cluster["spec"].get("engine") == "sqlite":
         return result
+    pooler = cluster["spec"].get("pooler") or {}
+    shared_state = pooler.get("resetSessions") is False and pooler.get("poolMode") != "session"
     try:
-        return result + await _audit_server(kube, cluster, shared_state=bool(pods_without_reset(cluster, facts.pods)))
+        return result + await _audit_server(kube, cluster, shared_state=shared_state)
     except MatriarchError as error:
         return result + Audit.unreadable(cluster["metadata"]["name"], error)
 

@@ -17,10 +17,15 @@ from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, show, show_js
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.stalls import DAY, MAX_RUN_SECONDS
+from matriarch.decide.backup.choice import (
+    SourceCluster,
+)
 from matriarch.decide.backup.outcome import backup_defect
+from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Kube, Object
-from matriarch.repository import records
+from matriarch.kube.listing import backups_of
+from matriarch.repository.resource_names import find_resource
 from matriarch.resources.members import members
 
 
@@ -145,9 +150,10 @@ def make_restore(
 
     async def work(kube: Kube, current_namespace: str) -> Object:
         if await kube.get("Backup", current_namespace, wanted) is None:
-            source = await parent_or_self(kube, current_namespace, cluster) if options.in_place else cluster
-            backups = [b for b in await kube.list("Backup", current_namespace) if b["spec"].get("cluster") == source]
-            chosen = records.find_backup(wanted, backups, has_recovery_target=target is not None)["metadata"]["name"]
+            source = await _parent_or_self(kube, current_namespace, cluster) if options.in_place else cluster
+            backups = parse_backups(await backups_of(kube, current_namespace, source))
+            present = SourceCluster.parse(await kube.get("DatabaseCluster", current_namespace, source))
+            chosen = find_resource(wanted, backups, target, present).name
             obj["spec"]["source"]["backup"]["name"] = chosen
             note(f"{wanted} is Backup {chosen}")
         if tables:
@@ -188,7 +194,7 @@ async def create_restore(kube: Kube, restore: Object) -> Object:
     return created
 
 
-async def parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
+async def _parent_or_self(kube: Kube, namespace: str, cluster: str) -> str:
     """Return the parent of a member, even if the member's own resource is gone, and otherwise the cluster itself."""
     name, _, suffix = cluster.rpartition("-")
     parent = await kube.get("DatabaseCluster", namespace, name) if name and suffix[1:].isdecimal() else None
@@ -217,7 +223,7 @@ async def wait_for(kube: Kube, obj: Object, timeout: float | None) -> Object:
 
 
 def progress_line(obj: Object) -> str:
-    """Format a Job's current step and its estimated end. Jobs of older releases report fewer fields."""
+    """Format a Job's current step and its estimated end."""
     progress = obj.get("status", {}).get("progress") or {}
     if progress.get("step") == "Done":  # The Job has ended, and the condition reports what follows.
         progress = {}

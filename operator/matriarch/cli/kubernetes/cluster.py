@@ -11,17 +11,19 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any, TypeVar
 
+import msgspec
+
 from matriarch.cli import terminal
 from matriarch.cli.health_output import advice_lines, assessment_lines
 from matriarch.cli.kubernetes.kubeconfig import connect
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.terminal import Exit, ProgressNotes, ago, printable, show, show_json, show_result, table
-from matriarch.common.documents import to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.decide.backup.recoverable import recovery_windows
 from matriarch.decide.cluster import stale_status
 from matriarch.decide.health.cluster import assess_cluster
+from matriarch.decide.releases import too_old_refusal
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import list_leases, with_current_status
 from matriarch.kube.errors import Conflict, Forbidden, NotFound
@@ -176,7 +178,7 @@ def status(name: str, namespace: str | None, *, as_json: bool) -> None:
 
 
 def status_document(obj: Object, now: datetime) -> Object:
-    return {"assessment": to_document(assess_cluster(obj, now)), **obj}
+    return {"assessment": msgspec.to_builtins(assess_cluster(obj, now)), **obj}
 
 
 def render_status(obj: Object, now: datetime) -> str:
@@ -307,7 +309,8 @@ def _backup_line(obj: Object, assessment: Assessment, now: datetime) -> str:
 
 def restart(name: str, namespace: str | None, *, as_json: bool) -> None:
     async def work(kube: Kube, current_namespace: str) -> Object:
-        await get_cluster(kube, current_namespace, name)
+        if too_old := too_old_refusal(await get_cluster(kube, current_namespace, name)):
+            raise Refused(too_old.message, reason=too_old.reason)
         request = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"  # any value that the Pods do not have yet
         return await annotate(kube, current_namespace, name, RESTART, request)
 

@@ -147,6 +147,7 @@ def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:
             changed=tuple(compared.get("changed") or ()),
             missing=tuple(compared.get("missing") or ()),
             failed=tuple((name, "") for name in compared.get("failed") or ()),
+            rolled_back=tuple(compared.get("rolledBack") or ()),
             destructive=tuple(dict.fromkeys(destructive)),
             invalid_indexes=tuple(status.get("invalidIndexes") or ()),
         )

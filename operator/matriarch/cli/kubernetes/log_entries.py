@@ -1,4 +1,4 @@
-"""Parse and format the lines of a Pod's log: JSON from current images, and text from older ones and from sidecars."""
+"""Parse and format the lines of a Pod's log: JSON from Matriarch, and text from other programs."""
 
 from __future__ import annotations
 

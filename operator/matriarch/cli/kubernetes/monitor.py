@@ -10,12 +10,12 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 import aiohttp
+import msgspec
 
 from matriarch.cli.insights_output import with_printable_errors
 from matriarch.cli.kubernetes.cluster import call, get_current_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.common.connection_errors import connection_error_text
-from matriarch.common.documents import from_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 from matriarch.kube.client import Object
@@ -105,7 +105,7 @@ class Monitor:
         try:
             document = json.loads(body)
             if status == 200:
-                return from_document(kind, document)
+                return msgspec.convert(document, kind)
             raise self._error(status, document)
         except (ValueError, AttributeError):
             raise self._unreachable(

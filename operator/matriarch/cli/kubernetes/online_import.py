@@ -15,11 +15,11 @@ from matriarch.common import pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
+from matriarch.decide.objects import status_of
 from matriarch.decide.online_import.holds import is_finished, side_of
 from matriarch.decide.online_import.stages import PROGRESSING, RETRY, VERIFY, can_request
 from matriarch.kube.client import Kube, Object
 from matriarch.postgres.providers import LeftOut
-from matriarch.repository.records import status as status_of
 from matriarch.resources import names
 
 POLL_SECONDS = 1.0

@@ -15,6 +15,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO
 
+import msgspec
+
 from matriarch import __version__
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.logs import PARALLEL_READS, Container, cluster_labels, containers_of, read_entries
@@ -23,7 +25,6 @@ from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.redaction import hide_credentials, redact_entry, redact_object
 from matriarch.cli.kubernetes.safe_messages import has_safe_log
 from matriarch.cli.terminal import note, printable, show_result
-from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Object
 from matriarch.resources.names import CLUSTER_LABEL
@@ -115,7 +116,7 @@ async def gather(kube: PodClient, cluster: Object) -> Bundle:
     note("reading insights")
     with bundle.part("insights"):
         insights = (await Monitor(kube, cluster).report()).without_query_text()
-        bundle.add("insights", redact_object(to_document(insights), "Insights"))
+        bundle.add("insights", redact_object(msgspec.to_builtins(insights), "Insights"))
     bundle.add("skipped", bundle.skipped)
     return bundle
 

@@ -16,12 +16,16 @@ from matriarch.cli.terminal import note, printable
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.outcome import backup_defect
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
 from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.backup.store_access import is_same_bucket_folder
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import Manifest, condition_of, labels_of, status_of
 from matriarch.decide.online_import.holds import hold
 from matriarch.decide.operations.holder import LIVE_RESTORE, RESTORE
+from matriarch.decide.releases import inherited_image_refusal, too_old_refusal
 from matriarch.decide.restore import refusals
 from matriarch.decide.restore.facts import Mode, RestoreFacts, SqliteRestoreFacts, TargetFacts, Workload
 from matriarch.decide.restore.live import is_live
@@ -150,7 +154,10 @@ async def _gather(kube: Kube, request: _Request) -> RestoreFacts:
         phase=None,
         steps={},
         step_started=None,
-        source=await _check_imports(kube, request) or _check_backup(request) or _check_target(request),
+        source=await _check_imports(kube, request)
+        or await _check_inherited_image(kube, request)
+        or _check_backup(request)
+        or _check_target(request),
         target=target,
         target_uid=None,
         leftover=await _leftover(kube, request) if request.mode.creates_cluster else None,
@@ -171,10 +178,19 @@ async def _check_imports(kube: Kube, request: _Request) -> Verdict | None:
     return refusals.used_by_import(request.target_name, held) if held else None
 
 
+async def _check_inherited_image(kube: Kube, request: _Request) -> Verdict | None:
+    if not request.mode.creates_cluster or "image" in request.spec["target"].get("overrides", {}):
+        return None
+    source = await kube.get("DatabaseCluster", request.namespace, request.backup["spec"]["cluster"])
+    return inherited_image_refusal(source, source["spec"].get("image")) if source is not None else None
+
+
 def _check_backup(request: _Request) -> Verdict | None:
     if request.is_shipped:  # The Backup only identifies the cluster.
         return None
-    if unusable := refusals.check_backup(request.backup, has_recovery_target="recoveryTarget" in request.spec):
+    if unusable := refusals.check_backup(
+        BackupRecord.parse(request.backup), has_recovery_target="recoveryTarget" in request.spec
+    ):
         return unusable
     if request.is_physical and "database" in request.spec and not request.mode.is_live:
         return refusals.PART_OF_PHYSICAL_BACKUP
@@ -189,7 +205,7 @@ def _check_target(request: _Request) -> Verdict | None:
     is_replica = cluster["spec"].get("replica", {}).get("enabled")
     if request.mode.is_live:
         return refusals.read_only_replica(name) if is_replica else None
-    verdict = refusals.check_in_place(
+    verdict = too_old_refusal(cluster) or refusals.check_in_place(
         name,
         replica_of="its source" if is_replica else None,
         has_store=bool(stores_of(cluster)),
@@ -271,7 +287,7 @@ def _shipping_store(backup: Object, cluster: Object | None) -> Manifest | None:
     """Return the store to which the cluster ships the changes of the Backup's database, if it does."""
     if cluster is None or status_of(cluster).get("systemIdentifier") != backup["status"].get("systemIdentifier"):
         return None
-    shipping = cluster["spec"].get("backup", {}).get("shipping")
+    shipping = cluster["spec"].get("backup", {}).get("shipping", status_of(cluster).get("sqlite", {}).get("shipping"))
     if shipping is None:
         return None
     return next((store for store in stores_of(cluster) if shipping.get("store") in (None, store["name"])), None)

@@ -19,7 +19,7 @@ _CONDITIONS = """
     Available Hibernated FollowsSource PrimarySlow LoginsSucceed SyncDegraded PossibleLoss ReplicasHealthy
     InstancesSpread VolumePressure VolumesExpanded Autoscaling CacheAvailable PoolerAvailable OwnCertificate Advice
     InstanceWarnings BackupHealthy ArchivingWal BackupsEncrypted BackupKeySaved BackupKeysPresent StoreIntact WalExpiry
-    WalContinuous Shipping ObjectivesMet PredecessorFound WritesNotRestored ReplacedDataKept Suspect Suspended
+    WalContinuous Shipping ObjectivesMet WritesNotRestored ReplacedDataKept Suspect Suspended ImageSupported
 """
 _CONDITIONS_BY_REASON = ("Ready", "Reconciling", "Stalled", "Waiting", "Complete", "Failed")
 _HEALTH_EVENT = re.compile(r"(?P<type>\w+) (?:is (?:True|False|Unknown)|has cleared)")

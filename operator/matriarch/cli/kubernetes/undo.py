@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import json
 import secrets
 from datetime import UTC, datetime
+
+import msgspec
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes import cluster as kubernetes
@@ -16,14 +17,19 @@ from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.undo_options import UndoOptions
 from matriarch.cli.undo_output import show_report
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.outcome import can_attempt_restore
+from matriarch.decide.backup.choice import (
+    SourceCluster,
+    choose_backup,
+)
+from matriarch.decide.backup.record import BackupRecord, finish_order, parse_backups
+from matriarch.decide.objects import status_of
 from matriarch.decide.restore.cache import stale_cache_warning
+from matriarch.decide.restore.pitr import Target
 from matriarch.jobs.live_spec import REPORT_PORT, UndoReport
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
-from matriarch.repository.records import status
+from matriarch.kube.listing import backups_of
 from matriarch.resources.members import PARENT_LABEL, members
 
 MAX_REPORT_BYTES = 128 << 20
@@ -54,7 +60,7 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
 
     async def work(kube: PodClient, here: str) -> tuple[Object, Object, UndoReport | None]:
         cluster = await kubernetes.get_cluster(kube, here, name)
-        backup = choose_source(cluster, await kube.list("Backup", here))
+        backup = choose_source(cluster, parse_backups(await backups_of(kube, here, name)))
         restore["metadata"]["namespace"] = here
         restore["spec"]["source"] = {"backup": {"name": backup}}
         created = await create_restore(kube, restore)
@@ -82,10 +88,9 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
         terminal.show_result({"summary": message}, terminal.printable(message), as_json=options.as_json)
 
 
-def choose_source(cluster: Object, backups: list[Object]) -> str:
-    """Return the newest physical Backup beside the WAL archive. It locates the store; the Job may use an older one."""
+def choose_source(cluster: Object, backups: list[BackupRecord]) -> str:
+    """Return a physical Backup beside the WAL archive. It locates the store; the Job may use an older one."""
     name = cluster["metadata"]["name"]
-    archive = status(cluster).get("walArchive", {}).get("store")
     instead = f"Get the old rows with `matriarch restore {name} --table T --into-schema S`."
     if members(cluster) or PARENT_LABEL in cluster["metadata"].get("labels", {}):
         message = "Undo does not support multi-primary or sharded clusters. Restore into a new cluster with --as."
@@ -94,28 +99,30 @@ def choose_source(cluster: Object, backups: list[Object]) -> str:
         raise Refused(f"Undo needs PostgreSQL. {instead}", reason="UnsupportedByEngine")
     if cluster["spec"].get("replica", {}).get("enabled"):
         raise Refused(f"{name} is a read-only replica cluster. Run the undo on its source.", reason="ReplicaCluster")
-    usable = [
+    present = SourceCluster.parse(cluster)
+    bases = [
         backup
         for backup in backups
-        if (backup["spec"]["cluster"], backup["spec"].get("method")) == (name, "physical")
-        and can_attempt_restore(backup)
-        and status(backup)["store"]["name"] == archive
-        and status(backup).get("systemIdentifier") == status(cluster).get("systemIdentifier")
+        if backup.is_physical
+        and backup.can_attempt_restore
+        and (backup.store, backup.system_identifier) == (present.archive_store, present.system_identifier)
     ]
-    if not usable:
+    if not bases:
         raise Refused(f"{name} has no WAL archive with a physical Backup. {instead}", reason=Reason.BACKUP_NOT_FOUND)
-    return str(max(usable, key=lambda backup: status(backup)["finishedAt"])["metadata"]["name"])
+    if not any(backup.is_good for backup in bases):  # The store may have a good one whose resource was pruned.
+        return max(bases, key=finish_order).name
+    return choose_backup(bases, Target("latest"), present).name
 
 
 async def _fetch_report(kube: PodClient, namespace: str, restore: str, token: bytes) -> UndoReport | None:
     """Try each Pod of the Job until one delivers. The caller cancels this when the Restore ends."""
     while True:
         try:
-            job = status(await kube.get("Restore", namespace, restore) or {}).get("job")
+            job = status_of(await kube.get("Restore", namespace, restore) or {}).get("job")
             if job:
                 for pod in await kube.list("Pod", namespace, {"batch.kubernetes.io/job-name": job}):
-                    if status(pod).get("phase") == "Running" and (line := await _read_report(kube, pod, token)):
-                        return decode(UndoReport, json.loads(line))
+                    if status_of(pod).get("phase") == "Running" and (line := await _read_report(kube, pod, token)):
+                        return msgspec.json.decode(line, type=UndoReport)
         except (Forbidden, ValueError) as error:
             terminal.note(terminal.printable(f"warning: cannot fetch the report: {error}"))
             return None

@@ -15,11 +15,10 @@ from pathlib import Path
 
 from matriarch.cli.project.candidates import Candidate, Rank, is_auxiliary
 from matriarch.cli.project.files import tracked_by_git
-from matriarch.cli.settings.env_file import decode
 from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.settings.sources.compose import is_compose
 from matriarch.cli.settings.sources.django import DjangoFailed
-from matriarch.cli.settings.sources.dotenv import is_dotenv, read_content, read_dotenv, read_layers
+from matriarch.cli.settings.sources.dotenv import is_dotenv, read_dotenv, read_layers, read_text
 from matriarch.cli.settings.sources.frameworks import PrismaUrl, prisma_urls
 from matriarch.cli.settings.sources.reference import (
     Reference,
@@ -133,7 +132,7 @@ class Discovery:
             return
         prisma = find_project(self._root)
         paths = [*self._root.glob("prisma.config.*"), *(prisma.schema_folder.glob("*.prisma") if prisma else ())]
-        texts = {path: decode(read_content(path)) for path in paths}
+        texts = {path: read_text(path) for path in paths}
         for setting in prisma_urls("\n".join(texts.values())):
             path = next(path for path in paths if setting in prisma_urls(texts[path]))
             yield Path(os.path.relpath(path, self._root)), setting

@@ -85,7 +85,12 @@ def describe_next_steps(earlier: Sequence[EarlierBackups], *, has_database: bool
             "If this one has its own data, run `matriarch backup --same-database` once, or set another BACKUP_STORE.",
         ]
         return "\n".join(map(printable, lines))
-    lines += ["", "Run `matriarch restore` to bring back the newest backup."]
     if has_database:
-        lines.append("If this database already has the current data, run `matriarch backup` instead.")
+        lines += [
+            "",
+            "If this database has the current data, run `matriarch backup`.",
+            "If it lacks data, `matriarch restore` replaces it with the newest backup.",
+        ]
+    else:
+        lines += ["", "Run `matriarch restore` to bring back the newest backup."]
     return "\n".join(map(printable, lines))

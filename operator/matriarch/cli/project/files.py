@@ -8,7 +8,8 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, make_private_folder
+from matriarch.cli.settings.home import PRIVATE_FOLDER
+from matriarch.cli.settings.project import PROJECT_FILE, make_private_folder
 from matriarch.cli.terminal import note, printable, warn
 from matriarch.common.folder_owner import open_descriptor, open_file
 from matriarch.common.plural import counted
@@ -53,7 +54,7 @@ def create(path: Path, text: str, mode: int = 0o600) -> None:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())  # A backup must not outlive its key in a crash.
-    note(printable(f"created {os.path.relpath(path)}"))
+    note(printable(f"created {os.path.relpath(path) if path.is_relative_to(Path.cwd()) else path}"))
 
 
 def ignore(root: Path, private: Sequence[Path]) -> None:

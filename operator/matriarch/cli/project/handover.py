@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import cache, partial
+from pathlib import Path
 
 from matriarch.backup.sqlite.identity import has_same_path
 from matriarch.cli import terminal
+from matriarch.cli.settings.home_files import update_home
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import address, choose_stores
 from matriarch.cli.standalone.backups.own_folder import folder_for_backup, record_restored_file
@@ -31,6 +33,7 @@ def continue_backups(url: str, restored: Manifest | None = None, endpoint: str |
     except MatriarchError as error:
         terminal.warn(f"The next backup will fail. {error}")
         return
+    update_home(project, is_store=False)
     work = hand_over(project, specs, url, restored)
     interrupted = "the data is in place; `matriarch status` shows whether backups continue"
     for message in terminal.run(work, line=lambda: "Checking the stores", interrupted=interrupted):
@@ -55,8 +58,10 @@ async def hand_over(project: Project, specs: Sequence[StoreSpec], url: str, rest
 
 async def _hand_over_store(project: Project, spec: StoreSpec, url: str) -> list[str]:
     # Compare without following links: a link may lead to a shared directory.
-    is_private = address(spec) == str(project.local_store) and not project.local_store.is_symlink()
-    if is_private and not project.local_store.exists():
+    path = Path(address(spec))
+    is_default = path in project.local_stores and not await in_thread(path.is_symlink)
+    is_private = is_default and project.is_private_store(str(path))
+    if is_default and not await in_thread(path.exists):
         return []
     open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
     folder = await folder_for_backup(spec, open_folder, url, may_start=is_private, has_data=True)

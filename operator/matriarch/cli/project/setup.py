@@ -10,7 +10,7 @@ import os
 import re
 import secrets
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -18,14 +18,16 @@ from matriarch.backup.postgresql.verify import verify_backup
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.project import files
+from matriarch.cli.project import files, home_plan
 from matriarch.cli.project.candidates import Candidate
 from matriarch.cli.project.choice import choose_database, refuse_if_in_volume, require_published_port
 from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
 from matriarch.cli.project.possible_loss import CONTINUOUS, check_separate_login, describe_loss, offer_continuous
 from matriarch.cli.project.stale_database import record_other_databases
 from matriarch.cli.settings import stores
-from matriarch.cli.settings.project import PRIVATE_FOLDER, PROJECT_FILE, DatabaseChoice, Project
+from matriarch.cli.settings.home import HOME_SETTING, PRIVATE_FOLDER, URL, data_directory
+from matriarch.cli.settings.home_files import create_home, record_home
+from matriarch.cli.settings.project import PROJECT_FILE, DatabaseChoice, Project
 from matriarch.cli.settings.sources.reference import Reference, resolve
 from matriarch.cli.standalone.backups.create import back_up
 from matriarch.cli.standalone.backups.notification import reporting
@@ -38,7 +40,7 @@ from matriarch.common.reasons import Reason
 from matriarch.migrations.project_tool import detect_tool, detect_tools, tool_in
 from matriarch.reports.health import Assessment
 from matriarch.repository import catalog
-from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
 from matriarch.sql.server import NoDatabase, Server, choose_server
@@ -67,11 +69,15 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
     if project.root != Path.cwd() and (url or source or _is_another_application(project)):
         project = Project(Path.cwd())
     with contextlib.chdir(project.root):
+        if not (url or source or store):
+            with _writing():
+                project = home_plan.recover_settings(project)
         additions = _Additions()
         candidate = _plan_database(project, _given_database(project, url, source), additions)
         database = DatabaseChoice(candidate.url)
         project = project.with_file(str(candidate.file))
         _plan_migrations(project, candidate, additions)
+        project = _plan_home(project, database, store, additions)
         specs = _plan_stores(project, store, additions)
         occupied = read_earlier_backups(specs, database, _existing_keys(project), must_respond=project.is_initialized)
         earlier = [backups for backups in occupied if not backups.is_shared]
@@ -86,6 +92,8 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         files.warn_if_settings_are_ignored()
         for spec in specs:
             create_directory(spec)
+        home_plan.copy_store_out(project, specs)
+        home_plan.confirm_saved_key(specs, yes=yes)
         if earlier:  # The database may be empty or hold only seed data, and `restore` takes the newest backup.
             note(describe_next_steps(earlier, has_database=is_present))
             check_separate_login(project, database.url)
@@ -172,7 +180,7 @@ def _plan_database_setting(project: Project, candidate: Candidate, additions: _A
         existing = project.lookup("DATABASE_URL")
         additions.settings["DATABASE_URL"] = url if existing and existing.file else f"${{DATABASE_URL:-{url}}}"
     else:
-        path = project.path(url_file) if url_file else PRIVATE_FOLDER / "database-url"
+        path = project.path(url_file) if url_file else PRIVATE_FOLDER / URL
         additions.secrets[path] = url
         additions.settings["DATABASE_URL_FILE"] = files.quote_value(str(path))
         note(printable(f"            Its URL is copied to {path}. Edit that file if the URL changes."))
@@ -225,6 +233,14 @@ def _plan_migrations(project: Project, database: Candidate, additions: _Addition
         additions.settings["MATRIARCH_MIGRATIONS"] = files.quote_value(str(tools[0].migrations))
 
 
+def _plan_home(project: Project, database: DatabaseChoice, store: str | None, additions: _Additions) -> Project:
+    home = home_plan.choose_home(project, database, store)
+    if home.is_lasting:
+        is_portable = home.path.parent == data_directory(project.root)
+        additions.settings[HOME_SETTING] = files.quote_value(home.path.name if is_portable else str(home.path))
+    return replace(project, chosen_home=home)
+
+
 def _plan_stores(project: Project, flag: str | None, additions: _Additions) -> tuple[StoreSpec, ...]:
     configured = replace(project, is_initialized=True)
     specs = stores.choose_stores(configured, None, None)
@@ -245,10 +261,8 @@ def _plan_stores(project: Project, flag: str | None, additions: _Additions) -> t
 
 
 def _existing_keys(project: Project) -> tuple[Kek, ...]:
-    copied = project.root / PRIVATE_FOLDER / "backup.key"
-    files = [copied] if copied.exists() and not project.lookup(*stores.KEY_NAMES) else []
     try:
-        return stores.read_keys(project, files)
+        return stores.read_keys(replace(project, is_initialized=True), [])
     except Refused:  # as in a fresh clone
         return ()
 
@@ -257,19 +271,23 @@ def _plan_key(project: Project, earlier: Sequence[EarlierBackups], additions: _A
     """Return where the key is, or None if backups are not encrypted."""
     if not stores.is_on(project, "BACKUP_ENCRYPTION"):
         return None
-    setting = project.lookup(*stores.KEY_NAMES)
-    if setting is not None and setting.name != "BACKUP_KEY_FILE":
-        if setting.file:
+    if (generated := stores.generated_key_file(project)) is not None:
+        if not os.path.lexists(generated):
+            _require_no_other_key(earlier, generated)
+            additions.secrets[generated] = secrets.token_hex(32)
+        return str(generated)
+    if (path := stores.key_file(project)) is None:
+        setting = project.lookup(ENVIRONMENT)
+        if setting is not None and setting.file:
             additions.private.append(Path(setting.file))
-        return setting.name
-    if setting is None and project.is_initialized:
-        usage(f"{PROJECT_FILE} names no key. Set BACKUP_ENCRYPTION_KEY, or add BACKUP_KEY_FILE=.matriarch/backup.key.")
-    path = project.path(setting) if setting else PRIVATE_FOLDER / "backup.key"
-    if not path.exists():
+        return ENVIRONMENT
+    if not os.path.lexists(path):  # A key that is named counts as the user's own, of which there is a copy.
         _require_no_other_key(earlier, path)
-        additions.secrets[path] = secrets.token_hex(32)
-    if setting is None:
-        additions.settings["BACKUP_KEY_FILE"] = str(path)
+        raise Refused(
+            f"BACKUP_KEY_FILE is {path}, which does not exist. Put your key there, or a new one from "
+            "`openssl rand -hex 32`. Without that setting, `init` makes a key.",
+            reason=Reason.KEY_MISSING,
+        )
     additions.private.append(path)
     return os.path.relpath(path)
 
@@ -278,25 +296,34 @@ def _require_no_other_key(earlier: Sequence[EarlierBackups], path: Path) -> None
     for backups in earlier:
         if backups.is_encrypted:
             raise Refused(
-                f"{backups.store} already has backups, which a new key could not restore. Copy their key to {path}, or "
-                "set BACKUP_ENCRYPTION_KEY. Then run `matriarch init` again, and `matriarch restore` to bring the data "
-                "back. For another database, choose another store.",
+                f"{backups.store} already has backups, which a new key could not restore. Set {ENVIRONMENT} to "
+                f"their key, or create {path} with it. Then run `matriarch init` again, and `matriarch restore` to "
+                "bring the data back. For another database, choose another store.",
                 reason=Reason.KEY_MISSING,
             )
 
 
 def _write(project: Project, database: DatabaseChoice, additions: _Additions) -> None:
-    try:
+    with _writing():
         missing = {path: text for path, text in additions.secrets.items() if not path.exists()}
         for path, text in additions.secrets.items():
             if path not in missing and path.read_text().strip() != text:
                 usage(f"{path} exists with other content, and is not overwritten. Move it away first.")
         files.ignore(project.root, [*additions.private, *missing])
+        if project.home.is_lasting:
+            record_home(project.home)  # This fails for another user, before that one has a second key.
+            create_home(project.home)
         for path, text in missing.items():
             files.create(path, text + "\n")
         if not project.is_initialized:
             files.create(project.root / PROJECT_FILE, files.settings_text(additions.settings), 0o644)
             record_other_databases(Project(project.root, is_initialized=True), database)
+
+
+@contextlib.contextmanager
+def _writing() -> Iterator[None]:
+    try:
+        yield
     except OSError as error:
         raise Refused(f"Cannot write {error.filename}: {error.strerror}.", reason=Reason.PERMISSION_DENIED) from None
 

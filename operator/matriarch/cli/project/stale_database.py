@@ -11,9 +11,9 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
+from matriarch.cli.settings.home import PRIVATE_FOLDER
 from matriarch.cli.settings.project import (
     DATABASE_NAMES,
-    PRIVATE_FOLDER,
     PROJECT_FILE,
     DatabaseChoice,
     Project,

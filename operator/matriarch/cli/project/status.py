@@ -10,7 +10,6 @@ from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.overview import overview
 from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import Settings, read_settings
-from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError
 from matriarch.reports.health import Assessment
 
@@ -27,7 +26,7 @@ def show_status(*, as_json: bool) -> None:
         *(("Migrations", migration["message"]) for migration in status["migrations"]),
     ]
     lines = [*assessment_lines(assessment), "", terminal.table(rows[0], rows[1:]), *advice_lines(assessment)]
-    terminal.show_result(to_document(status), "\n".join(lines), as_json=as_json)
+    terminal.show_result(status, "\n".join(lines), as_json=as_json)
     if backups["reason"] in ("NoBackup", "Overdue"):
         terminal.note("Run `matriarch backup` now, and keep `matriarch serve` running for the scheduled ones.")
     is_ready = all(problem.area != "database" for problem in assessment.problems)

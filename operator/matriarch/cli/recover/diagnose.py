@@ -14,10 +14,10 @@ from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.terminal import note, printable
 from matriarch.common import pki
 from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.cluster import stale_status
+from matriarch.decide.objects import parse_time
 from matriarch.decide.recover.diagnosis import (
-    Backup,
     Cluster,
     Diagnosis,
     Instance,
@@ -27,7 +27,6 @@ from matriarch.decide.recover.diagnosis import (
     SiteAddress,
 )
 from matriarch.decide.replica_cluster.token import authorities
-from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import with_current_status
 from matriarch.kube.errors import Forbidden
@@ -49,7 +48,6 @@ TOPOLOGIES = {
     "sharded": "sharded",
     "cluster": "sharded",
 }
-_SCHEDULE_LABEL = "matriarch.dev/schedule"
 _QUERY_TIMEOUT = 20.0  # seconds
 
 
@@ -73,13 +71,10 @@ async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnos
                 *(_with_checksum_failures(kube, namespace, instance) for instance in instances)
             )
         cluster = replace(cluster, instances=tuple(instances))
-    backups = [
-        _read_backup(backup) for backup in await backups_of(kube, namespace, request.cluster) if is_good_backup(backup)
-    ]
     return Diagnosis(
         now=now,
         cluster=cluster,
-        backups=tuple(backups),
+        backups=tuple(parse_backups(await backups_of(kube, namespace, request.cluster))),
         used_names=frozenset({*clusters, *owners}),
         routed_services=await _routed_services(kube, namespace) if request.scenario is Scenario.SITE else frozenset(),
     )
@@ -135,6 +130,7 @@ def read_cluster(cluster: Object) -> Cluster:
     password_sources = names.password_sources(cluster)
     return Cluster(
         uid=cluster["metadata"]["uid"],
+        created_at=parse_time(cluster["metadata"].get("creationTimestamp")),
         sqlite=spec.get("engine") == "sqlite",
         topology=TOPOLOGIES.get((spec.get("replication") or {}).get("mode", ""), ""),
         parent=(cluster["metadata"].get("labels") or {}).get(PARENT_LABEL, ""),
@@ -209,18 +205,3 @@ async def _with_checksum_failures(kube: PodClient, namespace: str, instance: Ins
         note(printable(f"cannot query {instance.name}: {str(error) or 'no response'}"))
         return instance
     return replace(instance, checksum_failures=failures)
-
-
-def _read_backup(backup: Object) -> Backup:
-    status = backup["status"]
-    store = status.get("store") or {}
-    return Backup(
-        name=backup["metadata"]["name"],
-        finished=datetime.fromisoformat(status["finishedAt"]),
-        physical=backup["spec"].get("method") == "physical",
-        store=store.get("name", ""),
-        in_bucket="local" not in store,
-        sqlite=is_sqlite_backup(status.get("backupName")),
-        system_identifier=status.get("systemIdentifier") or "",
-        schedule=(backup["metadata"].get("labels") or {}).get(_SCHEDULE_LABEL, ""),
-    )

@@ -36,16 +36,18 @@ async def switch_over(context: Context, step: RecoveryStep) -> StepResult:
 
 
 async def force_promotion(context: Context, step: RecoveryStep) -> StepResult:
-    """The request names the epoch of the diagnosis, so it is refused if the cluster has had a primary since."""
-    for _ in range(_TAKEOVER_ATTEMPTS):
+    """The request names the epoch of the diagnosis, so it is refused if the cluster has had a primary since.
+
+    Every refusal is retried. It changes nothing, and the instance applies all of its rules to each request.
+    """
+    for attempt in range(_TAKEOVER_ATTEMPTS):
+        if attempt:
+            await asyncio.sleep(_TAKEOVER_PAUSE)
         requested = datetime.now(UTC)
         request = f"{step.subject}@{step.details['epoch']}@{int(time.time())}"
         result = await request_promotion(context.kube, context.namespace, context.cluster, TAKEOVER, request)
         if result.get("state") == "done":
             return await promoted(context, step.subject, requested)
-        if "retry in" not in result.get("message", ""):
-            break
-        await asyncio.sleep(_TAKEOVER_PAUSE)
     raise StepFailed(f"The promotion failed: {result.get('message')}", reason="TakeoverRefused")
 
 

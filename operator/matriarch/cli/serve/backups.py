@@ -14,7 +14,6 @@ from typing import Any
 
 from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.backup.sqlite.pages.states import StoredState
-from matriarch.backup.survivors import checked_retention
 from matriarch.cli.project.handover import hand_over
 from matriarch.cli.project.stale_database import require_current_database
 from matriarch.cli.serve.database import Database, refuse_options
@@ -25,7 +24,7 @@ from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.backups.notification import Assess, BackupReport, Notifier
 from matriarch.cli.standalone.backups.outcomes import record_failed_backup, record_used_directory
-from matriarch.cli.standalone.backups.own_backups import check_other_file, own_backups
+from matriarch.cli.standalone.backups.own_backups import check_other_file, select_expirable
 from matriarch.cli.standalone.backups.own_folder import check_latest, folder_for_backup
 from matriarch.cli.standalone.backups.preconditions import check_next_backup
 from matriarch.cli.standalone.backups.shrinking import (
@@ -42,13 +41,13 @@ from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask, RestoreTask
-from matriarch.repository import expire, generations, names
+from matriarch.local import retention
+from matriarch.repository import generations, names
 from matriarch.repository.catalog import only_other_databases, without_wrong_dates
 from matriarch.repository.emptied import current_emptying
-from matriarch.repository.history import History, Located, merge
+from matriarch.repository.history import History, Located
 from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest
-from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
@@ -144,7 +143,7 @@ class Backups:
     async def require_space_for_anonymous_backup(self) -> None:
         """Raises Unauthorized once such backups take more of a disk than is free, so that they cannot fill it."""
         # Expired ones do not count: without a schedule, only the next of these backups deletes them.
-        kept_since = datetime.now(UTC) - timedelta(days=min(self._settings.backups.retention_days, 36_500))
+        kept_since = datetime.now(UTC) - timedelta(days=self._settings.backups.retention_days)
         for store in self.stores:
             if store.spec.local is None:
                 continue
@@ -208,7 +207,8 @@ class Backups:
         operation.tracker = ProgressTracker()
         operation.stop = StopFlag()  # A failed backup may have set the previous flag.
         open_folder = cache(partial(open_store, stop=operation.stop))
-        folder = await folder_for_backup(store.spec, open_folder, self._settings.url)
+        keys = self._settings.backups.keys if task.encryption else ()
+        folder = await folder_for_backup(store.spec, open_folder, self._settings.url, keys=keys)
         transfer = self._transfer(operation, open_folder(folder))
         opened = await self._database.backup(task, transfer)
         operation.manifest = operation.manifest or opened.manifest
@@ -219,13 +219,15 @@ class Backups:
         store.contents.invalidate()
         contents = await store.contents_within(STORE_TIMEOUT)
         operation.emptied = operation.emptied or describe_problem(contents.emptying, datetime.now(UTC))
+        policy = self._settings.backups
         if operation.is_scheduled:
-            await self._apply_retention(transfer, SCHEDULE)
+            await self._apply_retention(transfer, replace(policy.retention, schedule=SCHEDULE))
         if task.schedule and any(manifest.body.schedule == ANONYMOUS for manifest in contents.manifests):
-            await self._apply_retention(transfer, ANONYMOUS)
+            rules = replace(policy.retention, weekly=None, monthly=None, yearly=None, schedule=ANONYMOUS)
+            await self._apply_retention(transfer, rules)
         messages = [f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings]
         if operation.is_anonymous:
-            days = counted(self._settings.backups.retention_days, "day")
+            days = counted(policy.retention_days, "day")
             messages.append(f"It was requested without a token, so it expires after {days}.")
         return " ".join(messages)
 
@@ -301,31 +303,25 @@ class Backups:
     def _transfer(self, operation: Operation, store: Store) -> Transfer:
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
 
-    async def _apply_retention(self, transfer: Transfer, schedule: str) -> None:
-        """Delete the schedule's expired backups. A failure becomes an event, because the backup itself succeeded."""
-        rules = Retention(days=self._settings.backups.retention_days, schedule=schedule)
-        keys = transfer.keys if self._settings.backups.encrypt else ()  # with a key, unencrypted backups do not count
-        subject = f"BackupSchedule/{schedule}"
-
-        def retain() -> expire.Expired:
-            store = transfer.store
-            own = own_backups(self._settings.subject, transfer.keys)
-            own.learn(merge([(store, ManifestIndex(store).walk())]), completely=True)
-            checked = checked_retention(store, rules, keys, transfer.tracker, transfer.stop, own.may_expire)
-            return expire.retain(store, keys, checked, None, among=own.may_expire)
-
+    async def _apply_retention(self, transfer: Transfer, rules: Retention) -> None:
+        """Delete a schedule's expired backups. A failure becomes an event, because the backup itself succeeded."""
+        request = retention.Request(
+            store=transfer.store,
+            keys=transfer.keys if self._settings.backups.encrypt else (),
+            rules=rules,
+            select_own=partial(select_expirable, self._settings.subject, transfer.keys),
+        )
+        subject = f"BackupSchedule/{rules.schedule}"
         transfer.tracker.step("Applying retention")
         try:
-            result = await in_thread(retain)
+            outcome = await in_thread(lambda: retention.apply_retention(request, transfer.tracker, transfer.stop))
         except MatriarchError as error:
             self.operations.record(subject, "RetentionFailed", str(error), warning=True)
             return
-        if result.frozen is not None:
-            self.operations.record(subject, "RetentionOnHold", result.frozen, warning=True)
-        elif result.deleted:
-            self.operations.record(
-                subject, "BackupsExpired", f"Deleted {counted(len(result.deleted), 'expired backup')}."
-            )
+        if outcome.frozen is not None:
+            self.operations.record(subject, "RetentionOnHold", outcome.frozen, warning=True)
+        elif outcome.summary:
+            self.operations.record(subject, "BackupsExpired", outcome.summary)
 
 
 def _schedule_of(operation: Operation) -> str | None:

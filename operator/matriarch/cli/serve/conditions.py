@@ -18,6 +18,7 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup import emptied
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.cluster import NEXT_RUN_GRACE
 from matriarch.decide.maintenance.report import RunReport
@@ -69,9 +70,9 @@ def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> 
 def backup_condition(store: StoreFacts, policy: BackupPolicy, now: datetime) -> Condition:
     if (fault := _backup_fault(store, policy, now)) is not None:
         reason, message = fault
-        return Condition("BackupHealthy", "False", reason, message)
+        return Condition(ConditionType.BACKUP_HEALTHY, "False", reason, message)
     finished = rfc3339(parse_timestamp(store.contents.good[0].body.finished))
-    return Condition("BackupHealthy", "True", "BackedUp", f"The newest backup is from {finished}.")
+    return Condition(ConditionType.BACKUP_HEALTHY, "True", "BackedUp", f"The newest backup is from {finished}.")
 
 
 def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tuple[str, str] | None:
@@ -136,7 +137,7 @@ def _is_locked(backup: StoredBackup, contents: StoreContents) -> bool:
 
 def key_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: datetime) -> Iterator[Condition]:
     """Report the earlier backups that today's key does not open, for as long as retention is meant to keep them."""
-    kept_since = now - timedelta(days=min(policy.retention_days, 36_500))
+    kept_since = now - timedelta(days=policy.retention_days)
     locked = [
         backup
         for contents in stores
@@ -145,13 +146,13 @@ def key_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: d
     ]
     if locked and any(contents.good for contents in stores):  # Otherwise, BackupHealthy reports it.
         message = f"The key was replaced, and does not open {counted(len(locked), 'earlier backup')}."
-        yield Condition("BackupKeysPresent", "False", "EarlierKeyMissing", message)
+        yield Condition(ConditionType.BACKUP_KEYS_PRESENT, "False", "EarlierKeyMissing", message)
 
 
 def offsite_conditions(stores: Sequence[StoreSpec]) -> Iterator[Condition]:
     if stores and all(store.local is not None for store in stores):
         message = "The backups would be lost with this machine, unless their directory is a network mount."
-        yield Condition("BackupsOffsite", "False", "OnlyLocal", message)
+        yield Condition(ConditionType.BACKUPS_OFFSITE, "False", "OnlyLocal", message)
 
 
 def backed_up_until(stores: Sequence[StoreContents], now: datetime) -> datetime | None:
@@ -178,36 +179,36 @@ def archive_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, no
         until = contents.archived_until
         if contents.readable and (until is None or now - until > allowed):
             state = f"the stored changes end at {rfc3339(until)}" if until else "no changes are stored yet"
-            yield Condition("Shipping", "False", "NotArchiving", f"Continuous backups are on, but {state}.")
+            yield Condition(ConditionType.SHIPPING, "False", "NotArchiving", f"Continuous backups are on, but {state}.")
 
 
 def availability_condition(address: str, result: Probe | MatriarchError) -> Condition:
     if isinstance(result, Probe):
-        return Condition("Available", "True", "Responding", f"{address} responds.")
-    return Condition("Available", "False", getattr(result, "reason", "Unavailable"), str(result))
+        return Condition(ConditionType.AVAILABLE, "True", "Responding", f"{address} responds.")
+    return Condition(ConditionType.AVAILABLE, "False", getattr(result, "reason", "Unavailable"), str(result))
 
 
 def probe_conditions(probe: Probe) -> Iterator[Condition]:
     if probe.closed_by_import:
-        yield Condition("Ready", "False", "ClosedByImport", _CLOSED_BY_IMPORT)
+        yield Condition(ConditionType.READY, "False", "ClosedByImport", _CLOSED_BY_IMPORT)
     if probe.checksum_failures:
         message = (
             f"PostgreSQL has read {counted(probe.checksum_failures, 'page')} with a wrong checksum in this database. "
             "After a repair, pg_stat_reset() clears this."
         )
-        yield Condition("DataIntact", "False", "ChecksumFailure", message)
+        yield Condition(ConditionType.DATA_INTACT, "False", "ChecksumFailure", message)
 
 
 def check_conditions(check: DataCheck) -> Iterator[Condition]:
     if check.failure is not None:
         message = f"The database's current pages have not been checked for damage. {check.failure}"
-        yield Condition("DataChecked", "False", getattr(check.failure, "reason", "Unavailable"), message)
+        yield Condition(ConditionType.DATA_CHECKED, "False", getattr(check.failure, "reason", "Unavailable"), message)
 
 
 def drill_conditions(drill: LastDrill) -> Iterator[Condition]:
     if drill.reason is not None:
         message = public_message(drill.message, drill.reason, "`matriarch drill` with that query")
-        yield Condition("Restorable", "False", drill.reason, message)
+        yield Condition(ConditionType.RESTORABLE, "False", drill.reason, message)
 
 
 def migration_conditions(migrations: Sequence[models.Migration]) -> Iterator[Condition]:
@@ -220,7 +221,7 @@ def migration_conditions(migrations: Sequence[models.Migration]) -> Iterator[Con
             ("InvalidIndexes", "Queries cannot use these indexes", migration["invalidIndexes"]),
         ):
             if names:
-                yield Condition("MigrationsApplied", "False", reason, f"{text}: {', '.join(names[:5])}.")
+                yield Condition(ConditionType.MIGRATIONS_APPLIED, "False", reason, f"{text}: {', '.join(names[:5])}.")
                 break
 
 
@@ -230,7 +231,11 @@ def maintenance_conditions(report: RunReport | None) -> Iterator[Condition]:
     run = f"The maintenance run of {report.finished_at}"
     for task in report.tasks:
         if task.has_found_damage:
-            yield Condition("Maintained", "False", "DamageFound", f"{run} found damage. {task.findings[0].title}.")
+            yield Condition(
+                ConditionType.MAINTAINED, "False", "DamageFound", f"{run} found damage. {task.findings[0].title}."
+            )
             return
     if failed := [task.name for task in report.tasks if task.outcome == "failed"]:
-        yield Condition("Maintained", "False", "LastRunFailed", f"{run} failed in these tasks: {', '.join(failed)}.")
+        yield Condition(
+            ConditionType.MAINTAINED, "False", "LastRunFailed", f"{run} failed in these tasks: {', '.join(failed)}."
+        )

@@ -11,20 +11,20 @@ import secrets
 from dataclasses import dataclass
 
 import aiohttp
+import msgspec
 from aiohttp import web
 
 from matriarch.cli.serve.access import LAUNCH_PATH, Access, dashboard_link
 from matriarch.cli.standalone import last_results
 from matriarch.cli.standalone.backups.outcomes import load_result
-from matriarch.common.documents import to_document
+from matriarch.common.records import SecretDocument
 from matriarch.web.errors import json_response
 
 TIMEOUT = 10.0  # seconds
 _RECORD = "serve"
 
 
-@dataclass(frozen=True, slots=True, repr=False)
-class _Record:
+class _Record(SecretDocument):
     port: int
     key: str
     proof: str
@@ -43,7 +43,7 @@ class Announcement:
         app.router.add_post(LAUNCH_PATH, self._answer)
 
     def save(self, url: str, port: int) -> None:
-        last_results.save(url, _RECORD, to_document(_Record(port, self._access.key, self._proof)))
+        last_results.save(url, _RECORD, msgspec.to_builtins(_Record(port, self._access.key, self._proof)))
 
     async def _answer(self, request: web.Request) -> web.Response:
         self._access.require(request)

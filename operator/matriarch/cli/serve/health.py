@@ -13,12 +13,15 @@ from matriarch.cli.serve.backups import Backups
 from matriarch.cli.serve.conditions import StoreFacts
 from matriarch.cli.serve.continuous import ContinuousBackup
 from matriarch.cli.serve.database import Database, DataCheck, Probe
+from matriarch.cli.serve.only_copies import unsaved_key_condition, work_tree_conditions
 from matriarch.cli.serve.settings import Settings
 from matriarch.cli.serve.store_reader import STORE_TIMEOUT, StoreContents, StoreReader
+from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.stores import NO_STORE
 from matriarch.cli.standalone.backups import outcomes
 from matriarch.common.cache import Cached
-from matriarch.common.errors import MatriarchError
+from matriarch.common.errors import MatriarchError, Refused
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, assess
 from matriarch.decide.maintenance.report import RunReport
@@ -85,11 +88,15 @@ class HealthReader:
         if failure is None and probe is not None and probe.tablespaces and (policy.continuous or is_archived):
             failure = Failure.of(tablespace_refusal(probe.tablespaces))
         if failure is not None:
-            found.append(Condition("Shipping", "False", failure.reason, failure.message))
+            found.append(Condition(ConditionType.SHIPPING, "False", failure.reason, failure.message))
         elif state is None and policy.continuous:
             found += conditions.archive_conditions(contents, policy, now)
 
         key_fault = self.settings.key_watch.fault() if self.settings.key_watch else None
+        with contextlib.suppress(Refused):  # The settings cannot be read just now.
+            project = Project.find()  # A running server notices an acknowledgement.
+            key_fault = key_fault or unsaved_key_condition(project, self.settings, contents)
+            found += work_tree_conditions(project, self.settings)
         if key_fault is not None:
             found.append(key_fault)
         if key_fault is not None or any(store.is_stale for store in stores):
@@ -148,7 +155,9 @@ class HealthReader:
     def _judge_stores(self, stores: list[StoreFacts], now: datetime) -> list[tuple[Condition, StoreFacts]]:
         """Return each store with its condition, the worst first."""
         if not stores:
-            return [(Condition("BackupHealthy", "False", "NoStore", NO_STORE), StoreFacts(StoreContents()))]
+            return [
+                (Condition(ConditionType.BACKUP_HEALTHY, "False", "NoStore", NO_STORE), StoreFacts(StoreContents()))
+            ]
         judged = []
         for reader, facts in zip(self.backups.stores, stores, strict=True):
             condition = conditions.backup_condition(facts, self.settings.backups, now)

@@ -10,8 +10,9 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.stores import KEY_NAMES
+from matriarch.cli.settings.stores import KEY_NAMES, key_file
 from matriarch.common.errors import Refused
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.repository.crypto.keys import ENVIRONMENT
 
@@ -33,8 +34,8 @@ class KeyWatch:
             return None
         if current:
             message = f"The key was replaced. {_IN_MEMORY} Restart it, after `matriarch keys rotate`."
-            return Condition("BackupKeysPresent", "False", "KeyReplaced", message)
-        return Condition("BackupKeysPresent", "False", "KeyGone", f"The key is gone. {_IN_MEMORY}")
+            return Condition(ConditionType.BACKUP_KEYS_PRESENT, "False", "KeyReplaced", message)
+        return Condition(ConditionType.BACKUP_KEYS_PRESENT, "False", "KeyGone", f"The key is gone. {_IN_MEMORY}")
 
     def _read(self) -> bytes:
         """Return a digest of the key that encrypts. It is empty if there is none, or if it came through a pipe."""
@@ -46,8 +47,8 @@ class KeyWatch:
                 content = _read_regular_file(self._files[0])
             elif setting is not None and setting.name == ENVIRONMENT:
                 content = os.fsencode(setting.value)
-            elif setting is not None:
-                content = _read_regular_file(project.path(setting))
+            elif path := key_file(project):
+                content = _read_regular_file(path)
         return hashlib.sha256(content.strip()).digest() if content else b""
 
 

@@ -94,7 +94,7 @@ def backup_health(name: str, state: LocalState, policy: BackupPolicy, now: datet
 
 def _condition(condition: Condition) -> models.Condition:
     return {
-        "type": condition.type,
+        "type": str(condition.type),
         "status": condition.status,
         "reason": condition.reason,
         "message": condition.message,

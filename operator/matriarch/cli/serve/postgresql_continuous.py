@@ -9,6 +9,7 @@ from functools import cache, partial
 from matriarch.backup.continuous import ContinuousState
 from matriarch.backup.postgresql.continuous import archiver
 from matriarch.backup.postgresql.continuous.archiver import ArchiveRequest, ServerArchiver
+from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
 from matriarch.backup.postgresql.continuous.recovery_check import find_missing, read_needs
 from matriarch.backup.postgresql.continuous.requirements import URL_SETTING
 from matriarch.cli.serve.backups import Backups
@@ -18,7 +19,10 @@ from matriarch.cli.standalone.backups.own_folder import folder_for_backup, ident
 from matriarch.cli.standalone.context import STORE_OUTAGE
 from matriarch.common.cancellation import StopFlag, together
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
+from matriarch.local import retention
+from matriarch.repository.generations import list_generations
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
@@ -45,7 +49,7 @@ class PostgresWorker:
                     store=spec,
                     keys=policy.archive_keys,
                     interval=max(policy.sync_interval, archiver.MIN_INTERVAL),
-                    retention_days=policy.retention_days,
+                    apply_retention=partial(self._apply_retention, spec),
                     find_folder=partial(self._find_folder, spec),
                     on_event=self._record,
                     on_warning=partial(self._record, warning=True),
@@ -53,6 +57,16 @@ class PostgresWorker:
             )
             for spec in settings.stores
         ]
+
+    def _apply_retention(self, root: StoreSpec, folder: ArchiveFolder, stop: StopFlag) -> str:
+        others = [spec for spec in list_generations(root, self._open_folder(root)) if spec != folder.spec]
+        request = retention.Request(
+            store=folder.store,
+            keys=folder.keys,
+            rules=retention.for_base_backups(self._settings.backups.retention),
+            other_generations=list(map(self._open_folder, others)),
+        )
+        return retention.apply_retention(request, ProgressTracker(), stop).summary
 
     @property
     def state(self) -> ContinuousState:
@@ -90,7 +104,7 @@ class PostgresWorker:
                 f"{URL_SETTING} leads to another server than the database's URL. Correct or remove it.",
                 reason=Reason.BAD_SPEC,
             )
-        return await folder_for_backup(spec, self._open_folder, url)
+        return await folder_for_backup(spec, self._open_folder, url, keys=self._settings.backups.archive_keys)
 
     async def _check_this_machine(self) -> None:
         """The archive is kept up regardless, because another machine may be able to restore it."""

@@ -15,9 +15,10 @@ from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.settings import stores, variables
 from matriarch.cli.settings.backup import (
     DEFAULT_SCHEDULE,
+    RETENTION_NAMES,
     SYNC_INTERVAL,
     parse_cron,
-    retention_days,
+    read_retention,
     sync_interval_milliseconds,
 )
 from matriarch.cli.settings.project import Project
@@ -30,7 +31,7 @@ from matriarch.common.reasons import Reason
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.source import Tool
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.spec import StoreSpec
+from matriarch.repository.spec import Retention, StoreSpec
 
 NO_KEY = (
     "Backups are encrypted, and no key was given. Restart with --key-file, with BACKUP_ENCRYPTION_KEY set to a key or "
@@ -38,7 +39,7 @@ NO_KEY = (
 )
 _POLICY_NAMES = (
     "BACKUP_SCHEDULE",
-    "BACKUP_RETENTION_DAYS",
+    *RETENTION_NAMES,
     "BACKUP_COMPRESSION",
     "BACKUP_ENCRYPTION",
     "BACKUP_CONTINUOUS",
@@ -49,13 +50,18 @@ _POLICY_NAMES = (
 class BackupPolicy:
     cron: str | None
     """In UTC. None means that there is no schedule."""
-    retention_days: int = 30
+    retention: Retention = field(default_factory=lambda: read_retention(variables.Settings({})))
     compress: bool = True
     encrypt: bool = True
     keys: tuple[Kek, ...] = field(default=(), repr=False)
     continuous: bool = False
     sync_interval: float = 30.0
     """The seconds between two rounds of the continuous backup."""
+
+    @property
+    def retention_days(self) -> int:
+        assert self.retention.days is not None
+        return self.retention.days
 
     @property
     def lacks_key(self) -> bool:
@@ -167,7 +173,7 @@ def backup_policy(environment: Mapping[str, str], keys: tuple[Kek, ...], *, unen
     schedule = given.text("BACKUP_SCHEDULE", DEFAULT_SCHEDULE).strip("\"'")
     policy = BackupPolicy(
         cron=None if schedule.lower() == "off" else parse_cron(schedule),
-        retention_days=retention_days(given),
+        retention=read_retention(given),
         compress=given.is_on("BACKUP_COMPRESSION"),
         encrypt=given.is_on("BACKUP_ENCRYPTION") and not unencrypted,
         keys=keys,

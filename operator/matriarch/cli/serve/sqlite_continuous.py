@@ -106,7 +106,8 @@ class PagesWorker:
             await asyncio.sleep(_JOIN_SECONDS)
 
     def _connect(self, store: StoreReader, open_folder: OpenStore) -> Destination:
-        folder = asyncio.run(folder_for_backup(store.spec, open_folder, self._settings.url))
+        keys = self._settings.backups.archive_keys
+        folder = asyncio.run(folder_for_backup(store.spec, open_folder, self._settings.url, keys=keys))
         return Destination(open_folder(folder), self._key)
 
     async def _provide_bases(self, store: StoreReader, shipper: Shipper) -> None:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.token_file import read_token
+from matriarch.cli.settings.home import HOME_SETTING
 from matriarch.cli.settings.project import PROJECT_FILE, Project
 from matriarch.cli.terminal import usage, warn
 from matriarch.common.database_url import is_sqlite_url
@@ -38,10 +39,13 @@ def project_unit(options: ServeOptions) -> str:
     if options.token_file is not None:
         read_token(options.token_file)  # The service would fail to start.
         flags += f" --token-file {_quote(str(options.token_file.absolute())).replace('$', '$$')}"
+    variables = [f"PATH={os.environ.get('PATH', os.defpath)}"]  # for PostgreSQL's programs
+    if project.home.is_lasting:  # The service has no XDG_DATA_HOME, and may get another user.
+        variables.append(f"{HOME_SETTING}={project.home.path}")
     values = {
         "User": getpass.getuser(),
         "WorkingDirectory": str(project.root),
-        "Environment": _quote(f"PATH={os.environ.get('PATH', os.defpath)}"),  # for PostgreSQL's programs
+        "Environment": " ".join(map(_quote, variables)),
         # -P keeps the project's own Python modules from replacing those of Matriarch.
         "ExecStart": f"{_quote(sys.executable)} -P -m matriarch.cli.main serve --port {options.port}{flags}",
     }

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import codecs
 import stat
 from pathlib import Path
 
 from matriarch.cli.settings.project import read_file
 from matriarch.cli.settings.variables import bad_value
 from matriarch.cli.terminal import warn
+from matriarch.common.text_files import decode_utf8
 from matriarch.web.callers import bearer
 
 MAX_LENGTH = 4096  # The server refuses header lines of more than 8 KiB.
@@ -22,8 +22,7 @@ def read_token(path: Path) -> str:
         is_public = _is_public(path)
     except OSError as error:
         raise bad_value(f"Cannot read the token file {path}: {error.strerror}. {_CREATE}") from None
-    encoding = "utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
-    token = content.decode(encoding, "replace").strip()
+    token = decode_utf8(content, path).strip()
     if not token:
         raise bad_value(f"The token file {path} is empty. {_CREATE}")
     if len(token) > MAX_LENGTH or not token.isascii() or bearer(f"Bearer {token}") != token:

@@ -17,6 +17,7 @@ from matriarch.common.plural import counted
 from matriarch.repository.crypto import passphrase
 from matriarch.repository.crypto.key_text import KEY_BYTES
 from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
+from matriarch.repository.spec import Retention
 from matriarch.repository.stores import azure_credentials
 
 NAMES = frozenset(
@@ -50,9 +51,13 @@ LOCAL_NAMES = frozenset(
         "BACKUP_NOTIFY_ON",
         "BACKUP_CONTINUOUS",
         "BACKUP_CONTINUOUS_URL",
+        "BACKUP_KEEP_WEEKLY",
+        "BACKUP_KEEP_MONTHLY",
+        "BACKUP_KEEP_YEARLY",
     }
 )
 """The settings that Matriarch adds to those of the applications. Most apply only without Kubernetes."""
+RETENTION_NAMES = ("BACKUP_RETENTION_DAYS", "BACKUP_KEEP_WEEKLY", "BACKUP_KEEP_MONTHLY", "BACKUP_KEEP_YEARLY")
 DEFAULT_SCHEDULE = "0 2 * * *"
 SYNC_INTERVAL = "REPLICATION_SYNC_INTERVAL"
 _AZURE_CREDENTIALS = ("BACKUP_AZURE_KEY", "BACKUP_AZURE_SAS_TOKEN", "BACKUP_AZURE_CONNECTION_STRING")
@@ -95,8 +100,20 @@ class AzureSettings:
     credential: str | None = field(repr=False)
 
 
-def retention_days(settings: Settings) -> int:
-    return settings.number("BACKUP_RETENTION_DAYS", 30, 1, 36_500, "days")
+def read_retention(settings: Settings) -> Retention:
+    """Return a project's policy. Every time within its days stays restorable. The limits are a BackupSchedule's."""
+
+    def calendar_rule(name: str, most: int, unit: str) -> int | None:
+        return (settings.number(name, 0, 0, most, unit) or None) if name in settings.given else None
+
+    days = settings.number("BACKUP_RETENTION_DAYS", 30, 1, 36_500, "days")
+    return Retention(
+        days=days,
+        window_days=days,
+        weekly=calendar_rule("BACKUP_KEEP_WEEKLY", 1040, "weeks"),
+        monthly=calendar_rule("BACKUP_KEEP_MONTHLY", 1200, "months"),
+        yearly=calendar_rule("BACKUP_KEEP_YEARLY", 100, "years"),
+    )
 
 
 def sync_interval_milliseconds(settings: Settings) -> int:

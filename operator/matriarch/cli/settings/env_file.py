@@ -6,7 +6,6 @@ name the line and never quote it, since it may hold a secret.
 
 from __future__ import annotations
 
-import codecs
 import json
 import re
 from collections import ChainMap
@@ -15,6 +14,7 @@ from dataclasses import dataclass, field
 
 from matriarch.cli.settings.variables import PREFIXES, bad_value
 from matriarch.common.database_variables import standard_url
+from matriarch.common.text_files import decode_utf8
 
 _ASSIGNMENT = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?([A-Za-z_][\w.-]*)[^\S\n]*(?:=|:(?=\s))([^\S\n]*)")
 _END = r"[^\S\n]*;?[^\S\n]*(?:#.*)?$"
@@ -30,7 +30,6 @@ _JSON_START = re.compile(r"[\"]?(?=\[\s*[{\]])")
 _SUBSTITUTION = re.compile(r"\\(?P<escaped>[\"\\$n])|\$\{(?P<name>\w+)(?::?-(?P<default>[^}]*))?\}|\$[({]")
 _BARE_REFERENCE = re.compile(r"\$\{[^}]*\}|(?<![\\$])\$(?P<name>[A-Za-z]\w*)")
 _PASSWORD = re.compile(r"://(?:\$\{[^}]*\}|[^:/])*:(.*)@|password=([^&]*)", re.IGNORECASE)
-_UNDECODABLE = re.compile("[\0\ufffd]")
 _SETTING_ON_INVALID_LINE = re.compile(r"[^#]*?\b((?:BACKUP|REPLICATION)_\w+|(?<![${])DATABASE_URL\b)")
 _WHOLE_REFERENCE = re.compile(r"\$([A-Za-z_]\w*)")
 _PASSWORD_NAME = re.compile("PASS|SECRET|_PW")
@@ -72,7 +71,7 @@ def read_variables(
     earlier: dict[str, str] = {}
     scope = ChainMap(dict(environment), earlier) if environment_wins else ChainMap(earlier, dict(environment))
     for path, content in files:
-        for assignment in _assignments(decode(content)):
+        for assignment in _assignments(decode(content, path)):
             name = assignment.name.upper() if assignment.name.upper().startswith(PREFIXES) else assignment.name
             if (value := _expand(assignment, scope, earlier)) is not None:
                 earlier[name] = value
@@ -109,18 +108,13 @@ def _problem(assignment: _Assignment, value: str | None) -> str | None:
             "refers to an unset variable or runs a command. Write the value itself, in single quotes if it "
             "contains a $."
         )
-    return "is not valid UTF-8. Save the file as UTF-8." if _UNDECODABLE.search(value) else None
+    return None
 
 
-def decode(content: bytes) -> str:
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        encoding = "utf-16"
-    elif 0 in content[:2]:
-        encoding = "utf-16-be" if content[0] == 0 else "utf-16-le"
-    else:
-        encoding = "utf-8"
+def decode(content: bytes, file: object) -> str:
+    """Return the text of a settings file, with Unix line endings. Raises Refused (BadValue)."""
     # Files that were joined with `cat` have byte order marks in the middle.
-    return re.sub("\r\n?", "\n", content.decode(encoding, "replace").replace("\ufeff", ""))
+    return re.sub("\r\n?", "\n", decode_utf8(content, file).replace("\ufeff", ""))
 
 
 def _assignments(text: str) -> Iterator[_Assignment]:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Literal
 
 from matriarch.cli.settings.env_file import Variable, read_variables
+from matriarch.cli.settings.home import HOME_SETTING, PRIVATE_FOLDER, STORE, URL, Home, find_home
 from matriarch.cli.settings.sources.dotenv import MAX_FILE_BYTES, is_dotenv, read_values
 from matriarch.cli.settings.variables import bad_value, quoted
 from matriarch.cli.store_syntax import BUCKET_VARIABLES
@@ -26,10 +27,9 @@ from matriarch.common.errors import Refused
 from matriarch.common.folder_owner import make_folder, write_file
 
 PROJECT_FILE = "matriarch.env"
-PRIVATE_FOLDER = Path(".matriarch")
-"""Holds what must stay out of Git: the key, the local store, and a URL that may have a password."""
+ACKNOWLEDGED = "MATRIARCH_ACKNOWLEDGED"
 DATABASE_NAMES = ("DATABASE_URL", "DATABASE_FROM", "DATABASE_URL_FILE")
-PROJECT_NAMES = frozenset({*DATABASE_NAMES, "MATRIARCH_MIGRATIONS", "MATRIARCH_TOOL"})
+PROJECT_NAMES = frozenset({*DATABASE_NAMES, HOME_SETTING, ACKNOWLEDGED, "MATRIARCH_MIGRATIONS", "MATRIARCH_TOOL"})
 NO_DATABASE = "No database is given. Run `matriarch init` in your project, add --url, or export DATABASE_URL."
 
 
@@ -88,6 +88,7 @@ class Project:
     root: Path
     is_initialized: bool = False
     env_files: tuple[str, ...] = ("prisma/.env", ".env")  # The last one wins.
+    chosen_home: Home | None = None  # by `init`, before the settings record it
 
     @staticmethod
     def find() -> Project:
@@ -190,7 +191,7 @@ class Project:
         if setting.name == "DATABASE_URL_FILE":
             file = setting.value.strip()
             try:
-                url = read_file(self.path(setting)).decode(errors="replace").strip()
+                url = read_file(self._url_file(setting)).decode(errors="replace").strip()
             except OSError as error:  # as in a fresh clone
                 if not quiet:
                     warn(f"Cannot read DATABASE_URL_FILE, {quoted(file)}: {error.strerror}. Set DATABASE_URL.")
@@ -206,6 +207,13 @@ class Project:
         if not quiet:
             self._announce(choice, "DATABASE_URL", Path(".env.local"))
         return choice
+
+    def _url_file(self, setting: Variable) -> Path:
+        """After `git clean`, the home has a copy. Another checkout must not take that for its own database."""
+        path = self.path(setting)
+        is_deleted = path == self.root / PRIVATE_FOLDER / URL and not os.path.lexists(path)
+        has_copy = is_deleted and self.home.owner == self.root and os.path.lexists(self.home.path / URL)
+        return self.home.path / URL if has_copy else path
 
     def _follow(self, text: str, *, quiet: bool) -> DatabaseChoice | None:
         from matriarch.cli.settings.sources.reference import Reference, resolve
@@ -243,14 +251,14 @@ class Project:
                     f"make DATABASE_FROM={reference} the only DATABASE_ setting in {PROJECT_FILE}."
                 )
 
-    def application_variables(self, folder: Path) -> list[dict[str, str]]:
+    def application_variables(self, folder: Path) -> dict[Path, dict[str, str]]:
         """Return the variables of each dotenv file in the root and in `folder`, on top of the `.env` beside it."""
-        variables = []
+        variables = {}
         for directory in dict.fromkeys((self.root, self.root / "prisma", folder.absolute())):
             for path in sorted(directory.glob("*")):
                 if is_dotenv(path.name):
                     with contextlib.suppress(OSError):
-                        variables.append(read_values(directory / ".env", path))
+                        variables[path] = read_values(directory / ".env", path)
         return variables
 
     def require_database(self, flag: str | None) -> DatabaseChoice:
@@ -270,11 +278,23 @@ class Project:
     def may_have_backups(self) -> bool:
         """Like `has_store`, but False if the only store is the project's own directory, and this clone lacks it."""
         elsewhere = self.lookup("BACKUP_STORE", *BUCKET_VARIABLES)
-        return elsewhere is not None or (self.has_store and self.local_store.exists())
+        return elsewhere is not None or (self.has_store and os.path.lexists(self.local_stores[0]))
+
+    @cached_property
+    def home(self) -> Home:
+        return self.chosen_home or find_home(self.root, self.get(HOME_SETTING))
 
     @property
-    def local_store(self) -> Path:
-        return self.root / PRIVATE_FOLDER / "backups"
+    def local_stores(self) -> list[Path]:
+        """The default store. One that 0.7 made in the work tree stays in use, also beside its copy in the home."""
+        places = dict.fromkeys((self.home.path / STORE, self.root / PRIVATE_FOLDER / STORE))
+        return [path for path in places if os.path.lexists(path)] or [self.home.path / STORE]
+
+    def is_private_store(self, address: str) -> bool:
+        """Return whether this is in a default store, to which no other checkout writes."""
+        if Path(address).is_relative_to(self.home.path / STORE):
+            return self.home.is_private
+        return f"/{PRIVATE_FOLDER}/{STORE}" in address
 
     @property
     def migrations(self) -> Path | None:

@@ -38,7 +38,7 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
         asked = parse_qs(parts.query.replace("+", "%2B"), keep_blank_values=True)  # a time zone, not a space
         if set(asked) - {"as-of", "sse", "kms-key-id"}:
             raise Refused(
-                "The value of --store has an unsupported query parameter. Use only as-of, sse and kms-key-id.",
+                "The value has an unsupported query parameter. Use only as-of, sse and kms-key-id.",
                 reason=Reason.BAD_SPEC,
             )
         moment = to_rfc3339(asked["as-of"][0]) if "as-of" in asked else None
@@ -60,13 +60,13 @@ def parse_store(text: str, endpoint: str | None) -> StoreSpec:
 
 
 def _invalid_url() -> Refused:
-    return Refused(f"The value of --store is not a valid store URL. Use {_STORE_FORMS}.", reason=Reason.BAD_SPEC)
+    return Refused(f"The value is not a valid store URL. Use {_STORE_FORMS}.", reason=Reason.BAD_SPEC)
 
 
 def _require_bucket(url: SplitResult) -> None:
     if not re.fullmatch(r"[\w.-]+|arn:[\w.:-]+", url.netloc):
         raise Refused(
-            f"The value of --store has no bucket name, or an invalid one. Use {url.scheme}://bucket/prefix.",
+            f"The value has no bucket name, or an invalid one. Use {url.scheme}://bucket/prefix.",
             reason=Reason.BAD_SPEC,
         )
 
@@ -92,9 +92,7 @@ def _gcs(text: str, endpoint: str | None) -> GcsStore:
             reason=Reason.BAD_SPEC,
         )
     if parts.query:
-        raise Refused(
-            "The value of --store has an unsupported query parameter. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC
-        )
+        raise Refused("The value has an unsupported query parameter. Use gs://bucket/prefix.", reason=Reason.BAD_SPEC)
     return GcsStore(
         bucket=parts.netloc,
         prefix=unquote(parts.path).strip("/"),
@@ -115,7 +113,7 @@ def _azure(text: str, endpoint: str | None) -> AzureStore:
     url = rf"(?i:azure)://(?P<account>{azure.ACCOUNT})/(?P<container>{azure.CONTAINER})(/(?P<prefix>[^#]*))?"
     if (match := re.fullmatch(url, text)) is None:
         raise Refused(
-            "The value of --store is not a valid Azure URL. Use azure://account/container/prefix, with the names of "
+            "The value is not a valid Azure URL. Use azure://account/container/prefix, with the names of "
             "the account and the container in lower case.",
             reason=Reason.BAD_SPEC,
         )

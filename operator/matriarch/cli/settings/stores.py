@@ -10,12 +10,14 @@ from dataclasses import replace
 from pathlib import Path
 
 from matriarch.cli.settings import backup
+from matriarch.cli.settings.home import HOME_SETTING, KEY, PRIVATE_FOLDER
 from matriarch.cli.settings.project import PROJECT_NAMES, Project, read_file
 from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.settings.variables import Settings, bad_value, quoted
 from matriarch.cli.store_syntax import clean_endpoint
 from matriarch.cli.terminal import warn
 from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
 from matriarch.common.store_kinds import BUCKET_KINDS
 from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
 from matriarch.repository.spec import AzureStore, GcsStore, LocalStore, S3Store, StoreSpec
@@ -33,7 +35,10 @@ _CLOUD_LOGINS = ("AWS_ACCESS_KEY_ID", "AWS_PROFILE", "GOOGLE_APPLICATION_CREDENT
 def choose_stores(project: Project, flag: str | None, endpoint: str | None) -> tuple[StoreSpec, ...]:
     """Return the store of --store, or else all configured ones, directories first. Raises Refused if there is none."""
     if flag is not None:
-        spec = parse_store(flag, endpoint)
+        try:
+            spec = parse_store(flag, endpoint)
+        except Refused as error:
+            raise Refused(f"--store: {error}", reason=error.reason) from None
         if spec.local is None and (project.is_initialized or not any(map(os.environ.get, _CLOUD_LOGINS))):
             with contextlib.suppress(Refused):  # Settings for other stores must not stop this command.
                 spec = _with_access(spec, configured_buckets(project.beside_flags(), endpoint))
@@ -44,7 +49,7 @@ def choose_stores(project: Project, flag: str | None, endpoint: str | None) -> t
     stores = [_with_access(spec, buckets) for spec in _listed_stores(project, endpoint)]
     wants_local = (not stores or project.lookup("BACKUP_LOCAL")) and is_on(project, "BACKUP_LOCAL")
     if wants_local and not any(store.local for store in stores):
-        stores.append(_directory(project.local_store))
+        stores += map(_directory, project.local_stores)
     stores += [bucket for bucket in buckets if _bucket_of(bucket) not in map(_bucket_of, stores)]
     if not stores:
         raise Refused("No backup store is configured: BACKUP_LOCAL is off and no bucket is set.", reason="NoStore")
@@ -59,6 +64,11 @@ def address(spec: StoreSpec) -> str:
     return spec.local.path
 
 
+def is_only_default(project: Project, specs: Sequence[StoreSpec]) -> bool:
+    """Return whether the backups go only to the default store."""
+    return not project.lookup("BACKUP_STORE") and list(specs) == list(map(_directory, project.local_stores))
+
+
 def _directory(path: Path) -> StoreSpec:
     return StoreSpec(local=LocalStore(path=str(path)))
 
@@ -71,7 +81,7 @@ def _listed_stores(project: Project, endpoint: str | None) -> list[StoreSpec]:
         try:
             spec = parse_store(text, _s3_endpoint(project, endpoint) if text.startswith("s3:") else endpoint)
         except Refused as error:
-            raise bad_value(str(error).replace("--store", setting.name)) from None
+            raise bad_value(f"{setting.name}: {error}") from None
         is_path = spec.local is not None and not text.startswith("file:/")
         stores.append(_directory(project.path(setting, text.removeprefix("file:"))) if is_path else spec)
     return stores
@@ -147,9 +157,42 @@ def read_keys(project: Project, files: Sequence[Path], *, required: bool = True)
         if (stored := backup.stored_key(setting.value)) != setting.value:
             warn(f"{ENVIRONMENT} is not a 32-byte key, so it is used as a passphrase.")
         keys.append(backup.parse_key(stored))
-    elif setting is not None and (required or os.access(project.path(setting), os.R_OK)):
-        keys.append(Kek.read(project.path(setting)))
+    elif not files and (path := key_file(project)) and (required or os.access(path, os.R_OK)):
+        keys.append(_read_key_file(project, path))
+    if keys and not files and project.is_initialized and generated_key_file(project) is None:
+        with contextlib.suppress(Refused):  # It opens the backups from before the user named a key.
+            keys.append(Kek.read(project.home.path / KEY))
     return tuple({key.id: key for key in keys}.values())
+
+
+def _read_key_file(project: Project, path: Path) -> Kek:
+    try:
+        return Kek.read(path)
+    except Refused as error:
+        if error.reason != Reason.KEY_MISSING or path != generated_key_file(project):
+            raise
+        advice = f"Run this as the project's user, or set {ENVIRONMENT}. In a fresh clone, run `matriarch init`."
+        raise Refused(f"{error} {advice}", reason=error.reason) from None
+
+
+def key_file(project: Project) -> Path | None:
+    """Return the file of the project's key, which may be missing. None if there is no key, or it is in a variable."""
+    setting = project.lookup(*KEY_NAMES)
+    generated = generated_key_file(project)
+    if setting is None:
+        is_present = project.is_initialized and generated is not None and os.path.lexists(generated)
+        is_expected = project.lookup(HOME_SETTING) is not None and is_on(project, "BACKUP_ENCRYPTION")
+        return generated if is_present or is_expected else None
+    return generated or (None if setting.name == ENVIRONMENT else project.path(setting))
+
+
+def generated_key_file(project: Project) -> Path | None:
+    """Return where the key that `init` generates is, or None if the user names a key. 0.7 kept it in the work tree."""
+    in_work_tree = project.root / PRIVATE_FOLDER / KEY
+    setting = project.lookup(*KEY_NAMES)
+    if setting is not None and (setting.name == ENVIRONMENT or project.path(setting) != in_work_tree):
+        return None
+    return in_work_tree if os.path.lexists(in_work_tree) else project.home.path / KEY
 
 
 def replaced_by(spec: StoreSpec, project: Project) -> list[str]:

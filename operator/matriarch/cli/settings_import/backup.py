@@ -8,6 +8,7 @@ from matriarch.cli.settings import backup
 from matriarch.cli.settings.variables import Settings, bad_value
 from matriarch.cli.settings_import.manifests import Object, manifest
 from matriarch.common.errors import Refused
+from matriarch.decide.backup.encryption import default_secret_name
 from matriarch.repository.crypto import passphrase
 from matriarch.repository.crypto.keys import ENVIRONMENT, key_warning
 
@@ -23,7 +24,9 @@ class BackupResources:
 def translate_backup(cluster: str, settings: Settings, *, volume: str, gcs_key: str | None) -> BackupResources:
     """Build the resources, with one schedule per store. `gcs_key` is the content of BACKUP_GCS_KEY_FILE."""
     cron = backup.parse_cron(settings.text("BACKUP_SCHEDULE", backup.DEFAULT_SCHEDULE))
-    days = backup.retention_days(settings)
+    policy = backup.read_retention(settings)
+    rules = {"days": policy.days, "weekly": policy.weekly, "monthly": policy.monthly, "yearly": policy.yearly}
+    retention = {name: number for name, number in rules.items() if number is not None}
     settings.notes.defaulted.append("The schedule's time zone is UTC (spec.timeZone).")
     secrets: list[Object] = []
     stores = [*_s3(cluster, settings, secrets), *_gcs(cluster, settings, secrets, gcs_key)]
@@ -42,7 +45,7 @@ def translate_backup(cluster: str, settings: Settings, *, volume: str, gcs_key: 
         manifest(
             "BackupSchedule",
             f"{cluster}-{store['name']}",
-            spec={"cluster": cluster, "store": store["name"], "cron": cron, "retention": {"days": days}},
+            spec={"cluster": cluster, "store": store["name"], "cron": cron, "retention": dict(retention)},
         )
         for store in stores
     ]
@@ -111,16 +114,15 @@ def _azure(cluster: str, settings: Settings, secrets: list[Object]) -> list[Obje
 
 
 def _encryption(cluster: str, settings: Settings, secrets: list[Object]) -> Object | None:
-    """Return the encryption settings, or None for the default: encryption with a generated key."""
+    """Return the encryption settings, or None for the default: the key in the cluster's own Secret."""
     text = settings.given.get(ENVIRONMENT)
     if not settings.is_on("BACKUP_ENCRYPTION"):
         if text:
             raise bad_value(f"BACKUP_ENCRYPTION is off, but {ENVIRONMENT} is set. Unset one of them.")
         return {"disabled": "i-accept-plaintext-backups"}
     if not text:
-        settings.notes.defaulted.append(
-            f"{ENVIRONMENT} is not set, so the operator generates a key in Secret {cluster}-backup-key. Keep a copy."
-        )
+        secret = default_secret_name(cluster)
+        settings.notes.defaulted.append(f"{ENVIRONMENT} is not set, so the key is that in Secret {secret}.")
         return None
     if (stored := backup.stored_key(text)) != text:
         settings.notes.warnings.append(

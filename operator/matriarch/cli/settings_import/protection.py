@@ -30,7 +30,7 @@ def protect(cluster: str, resources: BackupResources, spec: Mapping[str, Any], a
     schedule = resources.schedules[0]["spec"]
     scheduled = f"up to {longest_interval(schedule['cron'])}, the time between two backups."
     if spec.get("engine") == "sqlite":
-        return _protect_sqlite(resources, spec, scheduled)
+        return _protect_sqlite(resources, spec, scheduled, archive_store)
     own_archive = spec.get("backup", {}).get("walArchive") or {}
     if own_archive.get("enabled") is False:
         return Protection(resources, f"{scheduled} The cluster's spec.backup.walArchive is disabled.")
@@ -59,18 +59,20 @@ def protect(cluster: str, resources: BackupResources, spec: Mapping[str, Any], a
     return Protection(protected, f"about a minute, once the first physical backup to the store {store} is complete.")
 
 
-def _protect_sqlite(resources: BackupResources, spec: Mapping[str, Any], scheduled: str) -> Protection:
+def _protect_sqlite(resources: BackupResources, spec: Mapping[str, Any], scheduled: str, ships_to: str) -> Protection:
     milliseconds = spec.get("replication", {}).get("syncIntervalMilliseconds", _DEFAULT_SYNC_MILLISECONDS)
     shipped = f"about {duration(milliseconds / 1000)}, the sync interval, or more for a large file."
     stores = resources.spec["stores"]
-    if own := spec.get("backup", {}).get("shipping"):
+    if (own := spec.get("backup", {}).get("shipping")) is not None:
         # Server-side apply would remove the fields that an earlier import set, unless they are repeated.
         is_imported = own.get("method") == "pages" and own.get("store") in (store["name"] for store in stores)
         kept = {"shipping": {"method": "pages", "store": own["store"]}} if is_imported else {}
         return Protection(replace(resources, spec={**resources.spec, **kept}), shipped)
-    if not resources.is_continuous:
-        return Protection(resources, f"{scheduled} BACKUP_CONTINUOUS is off.")
-    bucket = next((store["name"] for store in stores if "local" not in store), None)
+    if not resources.is_continuous:  # A new cluster would otherwise ship to the bucket.
+        disabled = replace(resources, spec={**resources.spec, "walArchive": {"enabled": False}})
+        return Protection(disabled, f"{scheduled} BACKUP_CONTINUOUS is off.")
+    # Moving the changes that a cluster ships by default would end their recovery window.
+    bucket = ships_to or next((store["name"] for store in stores if "local" not in store), None)
     if bucket is None:
         return Protection(resources, f"{scheduled} Add a bucket, or set spec.backup.shipping, to lose less.")
     shipping = {"method": "pages", "store": bucket}

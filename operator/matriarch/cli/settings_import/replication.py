@@ -102,11 +102,13 @@ def _members(mode: str, settings: Settings) -> Object:
             "REPLICATION_NODES: hosts, priorities and slaves. Every member is new, and has `instances` instances."
         )
     if mode == "sharded":
+        # Manifests are written without access to Kubernetes, so whether the operator has a Citus image is unknown.
         notes.defaulted.append(
-            "No table is sharded yet: list them in replication.sharded.tables. For a new cluster, also set "
-            "engine: citus and unlistedTables: coordinator there (docs/advanced/shards.md)."
+            "A new cluster gets engine: fdw, which runs in every installation but has limits (docs/advanced/fdw.md). "
+            "If yours has the Citus image, set engine: citus and unlistedTables: coordinator before you apply it."
         )
-        return {"sharded": {"shards": count}}
+        notes.defaulted.append("No table is sharded yet: list them in replication.sharded.tables.")
+        return {"sharded": {"engine": "fdw", "shards": count}}
     if count > _MAX_WRITERS:
         raise bad_value(f"REPLICATION_NODES has {count} masters, but at most {_MAX_WRITERS} are supported.")
     resolution = settings.text("REPLICATION_CONFLICT_RESOLUTION", "last-write-wins")

@@ -11,11 +11,15 @@ from functools import cache, cached_property, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+import msgspec
+
 from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.cli import terminal
 from matriarch.cli.options import StoreOptions, parse_rate
 from matriarch.cli.settings import stores
-from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
+from matriarch.cli.settings.home import PRIVATE_FOLDER
+from matriarch.cli.settings.home_files import require_lasting_home, update_home
+from matriarch.cli.settings.project import Project, make_private_folder
 from matriarch.cli.settings.variables import BOOLEANS
 from matriarch.cli.standalone.backups.outcomes import was_directory_used
 from matriarch.cli.standalone.backups.own_backups import Subject, own_backups, subject_of
@@ -27,7 +31,6 @@ from matriarch.cli.terminal import note, warn
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.folder_owner import make_folder
-from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
 from matriarch.repository import generations
@@ -51,18 +54,23 @@ STORE_OUTAGE = 3.0  # seconds for which a query retries an unavailable store, wh
 
 
 def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
-    """Create the directory of a local store, and return whether it was created.
+    """Prepare the project's home and a local store's directory for a backup. Return whether the latter was created.
 
     A missing parent suggests a typing error or an unmounted volume, and an empty one may be a mount point. The store's
     own check then reports the missing directory. `in_empty_parent` does not apply to a store that has had backups.
     """
+    project = Project.find()
+    is_in_home = spec.local is not None and Path(spec.local.path).parent == project.home.path
+    if is_in_home:
+        require_lasting_home(project)
+    update_home(project, is_store=is_in_home)
     if spec.local is not None:
         path = Path(spec.local.path)
         with contextlib.suppress(OSError):
             is_private = path.parent.name == PRIVATE_FOLDER.name
             if is_private:
                 make_private_folder(path.parent)
-            may_be_new = in_empty_parent and (is_private or not was_directory_used(spec.local.path))
+            may_be_new = in_empty_parent and (is_private or is_in_home or not was_directory_used(spec.local.path))
             if may_be_new or any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
                 make_folder(path, 0o700, parents=False, exist_ok=False)
                 return True
@@ -297,7 +305,8 @@ class StoreAccess:
             note(f"created the directory {store.address}")
         if self.encrypts and not self.keys:
             return store  # The backup reports that first.
-        folder = folder_for_backup(self.spec, self.open_folder, url, may_start=same_database)
+        keys = self.keys if self.encrypts else ()
+        folder = folder_for_backup(self.spec, self.open_folder, url, may_start=same_database, keys=keys)
         store = self.open_folder(self.run(folder, "Connecting"))
         warn(*self.call(lambda: shared_prefix_warnings(self.spec, self.open_folder), "Connecting"))
         return store
@@ -351,7 +360,7 @@ def describe(manifest: Manifest) -> dict[str, Any]:
         "tables": body.tables,
         "rows": body.rows,
         "warnings": list(body.warnings),
-        **({} if body.sqlite is None else {"engine": "sqlite", "sqlite": encode(body.sqlite)}),
-        **({} if body.directory is None else {"directory": encode(body.directory)}),
-        **({} if body.physical is None else {"physical": encode(body.physical), "suspect": body.suspect}),
+        **({} if body.sqlite is None else {"engine": "sqlite", "sqlite": msgspec.to_builtins(body.sqlite)}),
+        **({} if body.directory is None else {"directory": msgspec.to_builtins(body.directory)}),
+        **({} if body.physical is None else {"physical": msgspec.to_builtins(body.physical), "suspect": body.suspect}),
     }

@@ -38,6 +38,7 @@ from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup import emptied
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import find_problems, node_conditions
 from matriarch.insights.postgresql.reader import ERRORS
@@ -121,7 +122,7 @@ async def _backup_checks(
         return [Check("store", "skip", "No store was given.", "Add --store.")]
     checks: list[Check] = []
     for facts in stores:
-        own = find_problems(Condition("BackupHealthy", "False", *fault) for fault in facts.faults)
+        own = find_problems(Condition(ConditionType.BACKUP_HEALTHY, "False", *fault) for fault in facts.faults)
         checks += check_backups(facts, own if problems is None else problems)
     if subject.url and not is_sqlite_url(subject.url):
         checks += await _lock_checks(subject.url)
@@ -136,7 +137,7 @@ async def _replication_checks(url: str, problems: Sequence[Problem] | None) -> l
     try:
         state = await read_replication(Server.from_url(url))
     except MatriarchError as error:
-        unreachable = Condition("Available", "False", "Unreachable", str(error))
+        unreachable = Condition(ConditionType.AVAILABLE, "False", "Unreachable", str(error))
         return check_replication(ReplicationFacts(), find_problems([unreachable]))
     own = find_problems([*state.faults, *node_conditions(state.nodes)])
     facts = ReplicationFacts(nodes=state.nodes, pending_restart=state.pending_restart)
@@ -225,6 +226,7 @@ def _history(plan: Plan) -> MigrationHistory:
         changed=plan.names("Changed"),
         missing=plan.names("Missing"),
         failed=tuple((migration.name, migration.error or "") for migration in failed),
+        rolled_back=plan.rolled_back,
         destructive=tuple(dict.fromkeys(destructive)),
         invalid_indexes=plan.invalid_indexes,
         needs_baseline=plan.needs_baseline,

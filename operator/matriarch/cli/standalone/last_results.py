@@ -14,7 +14,8 @@ import secrets
 from pathlib import Path
 from typing import Any
 
-from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice, Project
+from matriarch.cli.settings.home import PRIVATE_FOLDER
+from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.common.errors import MatriarchError
 from matriarch.common.folder_owner import make_folder, open_file
 

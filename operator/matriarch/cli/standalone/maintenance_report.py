@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from matriarch.cli.standalone import last_results
-from matriarch.common.documents import to_document
 from matriarch.decide.maintenance.report import RunReport, parse_report
 
 KIND = "maintenance"
@@ -12,7 +13,7 @@ KIND = "maintenance"
 def save_report(url: str, report: RunReport) -> None:
     """A dry run has changed nothing, so it must not replace the report of a real one."""
     if not report.dry_run:
-        last_results.save(url, KIND, to_document(report))
+        last_results.save(url, KIND, msgspec.to_builtins(report))
 
 
 def load_report(url: str) -> RunReport | None:

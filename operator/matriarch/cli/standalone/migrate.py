@@ -3,24 +3,27 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from matriarch.cli import terminal
 from matriarch.cli.standalone import migration_report as report
 from matriarch.cli.terminal import Exit, note, printable, show, show_json, show_result, warn
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
-from matriarch.common.errors import MatriarchError
-from matriarch.common.jsonclass import encode
+from matriarch.common.errors import MatriarchError, NextStep, Refused, Unavailable
 from matriarch.common.plural import counted
+from matriarch.decide.migration.rehearsal import should_rehearse, without_rehearsal_advice
 from matriarch.migrations import deploy as deployment
 from matriarch.migrations import resolve as resolving
 from matriarch.migrations.database import Database, Timeouts, open_database
 from matriarch.migrations.deploy import DeployFailed, DeployProgress, DeployResult
 from matriarch.migrations.plan import Plan, check_files, read_plan
+from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.reset import erase, require_development
 from matriarch.migrations.runner import AppliedMigration
 from matriarch.migrations.source import MigrationSource, Tool, read_migrations
@@ -76,7 +79,7 @@ def status(target: Target, *, as_json: bool) -> None:
 
     plan = terminal.run(work(), line=lambda: "Reading the history")
     if as_json:
-        show_json({"up_to_date": plan.up_to_date, **encode(plan)})
+        show_json({"up_to_date": plan.up_to_date, **msgspec.to_builtins(plan)})
     else:
         show(report.format_status(plan))
         _notes(report.format_invalid_indexes(plan.invalid_indexes))
@@ -138,11 +141,11 @@ class DeployDisplay:
         if self.result is not None:
             _notes(report.format_invalid_indexes(self.result.invalid_indexes))
         if self.as_json:
-            document: dict[str, Any] = encode(self.result) or {
-                "applied": [encode(self.command)] if self.command else []
+            document: dict[str, Any] = msgspec.to_builtins(self.result) or {
+                "applied": [msgspec.to_builtins(self.command)] if self.command else []
             }
             failed = None if error is None else {"reason": getattr(error, "reason", ""), "message": str(error)}
-            show_json(document | {"backup": self.backup, "rehearsal": encode(self.rehearsal), "error": failed})
+            show_json(document | {"backup": self.backup, "rehearsal": self.rehearsal, "error": failed})
         elif error is None and self.result is not None:
             count = len(self.result.applied)
             show(f"Applied {counted(count, 'migration')}." if count else "No migration is pending.")
@@ -150,11 +153,22 @@ class DeployDisplay:
             note(f"To undo the whole deploy, restore {self.backup}. That also discards all writes made since.")
 
 
+@contextmanager
+def advising_no_rehearse() -> Iterator[None]:
+    """Name the way out in an error of a rehearsal. A loss has its own: an allowance."""
+    try:
+        yield
+    except (Refused, Unavailable) as error:
+        if error.reason != MigrationReason.DESTRUCTIVE:
+            error.next_step += NextStep(command=without_rehearsal_advice("--no-rehearse"))
+        raise
+
+
 def deploy(
     target: Target,
     backup: MigrationBackup | None,
     *,
-    rehearse: bool,
+    rehearse: bool | None,
     allow_destructive: list[str],
     allow_missing: bool,
     timeouts: Timeouts,
@@ -165,24 +179,24 @@ def deploy(
     def allowed(source: MigrationSource) -> list[str]:
         return [resolving.allowance_entry(source, name) for name in allow_destructive]
 
-    async def back_up_and_rehearse(source: MigrationSource) -> tuple[str, ...]:
+    async def back_up_and_rehearse(source: MigrationSource, plan: Plan) -> tuple[str, ...]:
         if backup is None:
             return ()
-        if rehearse:
-            from matriarch.migrations.restored_copy import require_programs_for
+        if not should_rehearse(rehearse, backs_up=True, is_harmless=plan.harmless):
+            await display.back_up(backup, target.url)
+            return ()
+        from matriarch.migrations.rehearsal import check_rehearsal
+        from matriarch.migrations.restored_copy import require_programs_for
 
+        with advising_no_rehearse():
             await require_programs_for(target.url)
         name = await display.back_up(backup, target.url)
-        if rehearse:
-            from matriarch.migrations.rehearsal import check_rehearsal
-
-            display.line = lambda: f"Restoring a copy: {backup.access.progress()}"
-            progress = display.on_rehearsal_progress
-            display.rehearsal = await backup.rehearse(name, target.url, source, timeouts, progress)
+        display.line = lambda: f"Restoring a copy: {backup.access.progress()}"
+        with advising_no_rehearse():
+            display.rehearsal = await backup.rehearse(name, target.url, source, timeouts, display.on_rehearsal_progress)
             display.print(report.format_rehearsal(display.rehearsal))
             check_rehearsal(display.rehearsal, allowed(source))
-            return display.rehearsal.verified
-        return ()
+        return display.rehearsal.verified
 
     async def work() -> MatriarchError | None:
         try:
@@ -196,9 +210,8 @@ def deploy(
                     timeouts=timeouts,
                     progress=display.on_progress,
                     on_plan=display.on_plan,
-                    before_changes=lambda _: back_up_and_rehearse(source),
-                    rehearses=rehearse,
-                    suggest_rehearsal=not rehearse,
+                    before_changes=lambda plan: back_up_and_rehearse(source, plan),
+                    may_rehearse=should_rehearse(rehearse, backs_up=backup is not None, is_harmless=False),
                 )
         except MatriarchError as error:
             if isinstance(error, DeployFailed):
@@ -252,7 +265,7 @@ def adopt(
     adoption = terminal.run(work(), line=lambda: "Reading the history", interrupted=_INTERRUPTED)
     warn(*adoption.warnings)
     if as_json:
-        show_json({**encode(adoption), "dry_run": dry_run})
+        show_json({**msgspec.to_builtins(adoption), "dry_run": dry_run})
     else:
         states = {"Applied": adoption.applied, "Failed": adoption.failed, "Pending": adoption.pending}
         if rows := [(name, state) for state, names in states.items() for name in names]:

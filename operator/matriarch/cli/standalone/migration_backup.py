@@ -46,12 +46,12 @@ class MigrationBackup:
         """Back up the database, and return the backup's name. Raises MatriarchError."""
         try:
             create_directory(self.access.spec)
-            self.access.spec = await folder_for_backup(self.access.spec, self.access.open_folder, url)
+            self.access.spec = await folder_for_backup(self.access.spec, self.access.open_folder, url, keys=self._keys)
             transfer = Transfer(self.access.open(), self._keys, self.access.tracker, self.access.stop)
             task = BackupTask(encryption=bool(self._keys), compression=self.access.compresses)
             name, warnings = await back_up(transfer, url, task, self.scratch, prefer="primary-only")
         except MatriarchError as error:
-            error.args = (f"The backup failed, so no migration was applied. {error}",)
+            error.args = (f"The backup failed, so no migration was applied. {error.cause}",)
             raise
         warn(*warnings)
         return name
@@ -68,8 +68,7 @@ class MigrationBackup:
             tracker=self.access.tracker,
             stop=self.access.stop,
         ) as copy:
-            warnings = self.access.tracker.warnings
-            warn(*(warning for warning in warnings if warning.startswith((MISSING_LOCALE, UNCONFINED))))
+            warn(*self.access.tracker.warnings_of(MISSING_LOCALE, UNCONFINED))
             yield copy
 
     async def rehearse(

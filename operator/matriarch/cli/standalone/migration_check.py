@@ -7,6 +7,8 @@ from collections.abc import AsyncIterator, Collection, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.postgresql.drill.isolation import UNCONFINED
 from matriarch.backup.postgresql.drill.server import temporary_folder
 from matriarch.cli import terminal
@@ -19,7 +21,6 @@ from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.jsonclass import encode
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask
@@ -90,13 +91,13 @@ def check(
 
     error = terminal.run(work(), line=lambda: line, stop=stop.set)
     for warning in tracker.warnings:
-        if warning.startswith(UNCONFINED):  # The reviewer of a pull request sees only the report.
+        if warning in tracker.warnings_of(UNCONFINED):  # The reviewer of a pull request sees only the report.
             report.warnings.append(warning)
         else:
             terminal.warn(warning)
     if output == "json":
         failed = None if error is None else {"reason": getattr(error, "reason", ""), "message": str(error)}
-        terminal.show_json({"safe": error is None, **encode(report), "error": failed})
+        terminal.show_json({"safe": error is None, **msgspec.to_builtins(report), "error": failed})
     else:
         format_report = format_markdown if output == "markdown" else format_text
         terminal.show(format_report(report, error))

@@ -9,10 +9,11 @@ from dataclasses import replace
 from functools import partial
 
 from matriarch.cli import terminal
-from matriarch.cli.standalone.migrate import DeployDisplay
+from matriarch.cli.standalone.migrate import DeployDisplay, advising_no_rehearse
 from matriarch.cli.standalone.migration_backup import MigrationBackup
 from matriarch.cli.standalone.migration_report import format_invalid_indexes, format_rehearsal
 from matriarch.common.errors import MatriarchError, Refused
+from matriarch.decide.migration.rehearsal import should_rehearse
 from matriarch.migrations.database import Database, open_database
 from matriarch.migrations.deploy import DeployProgress
 from matriarch.migrations.other_tools.deploy_settings import DeploySettings
@@ -53,18 +54,19 @@ def deploy(
     command: LocalCommand,
     backup: MigrationBackup | None,
     *,
-    rehearse: bool,
+    rehearse: bool | None,
     allow_destructive: Collection[str],
     as_json: bool,
 ) -> None:
     display = DeployDisplay(as_json)
-    is_rehearsed = rehearse and backup is not None
+    # Even for an empty database, only the rehearsal shows in time that the command would migrate another one.
+    is_rehearsed = should_rehearse(rehearse, backs_up=backup is not None, is_harmless=False)
 
     async def back_up_and_rehearse(backup: MigrationBackup, target: TargetCheck) -> None:
-        if rehearse:
+        with advising_no_rehearse():
             await require_programs_for(url)
         name = await display.back_up(backup, url)
-        if rehearse:
+        with advising_no_rehearse():
             display.line = lambda: "Rehearsing the command"
             advise = partial(terminal.note, f"If the command has changed the real database, restore {name}.")
             async with backup.restore(name, url, loopback=True) as copy, target.watch_rehearsal(copy.url):
@@ -84,7 +86,7 @@ def deploy(
         except Refused as error:
             if error.reason in (MigrationReason.COMMAND_FAILED, MigrationReason.STATEMENT_TIMEOUT):
                 undo = f" Restoring {display.backup} undoes them, and all writes since." if display.backup else ""
-                error.args = (f"{error} It may have applied some of its migrations.{undo}",)
+                error.args = (f"{error.cause} It may have applied some of its migrations.{undo}",)
             raise
         return AppliedMigration(NAME, outcome.milliseconds / 1000, atomic=False)
 
@@ -96,8 +98,10 @@ def deploy(
                 settings = await _settings_for_deploy(database, url, command, is_rehearsed=is_rehearsed)
                 target = TargetCheck(database, url)
                 await target.start()
-                if backup is not None:
+                if backup is not None and is_rehearsed:
                     await back_up_and_rehearse(backup, target)
+                elif backup is not None:
+                    await display.back_up(backup, url)
                 if command.known is None:  # It may be Prisma up to 7, which takes the same lock.
                     await lock.aclose()
                 await target.before_command()

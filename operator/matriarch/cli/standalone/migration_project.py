@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,7 +13,6 @@ from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.settings.sources.dotenv import read_layers, read_values
 from matriarch.cli.standalone.migrate import Target
 from matriarch.cli.terminal import note, usage
-from matriarch.common.database_variables import find_settings
 from matriarch.common.errors import Refused
 from matriarch.common.prisma_project import package_folder
 from matriarch.migrations.database import Timeouts
@@ -84,7 +83,6 @@ def _application_settings(url: str, folder: Path) -> ApplicationSettings:
     """Gather every place from which a command in this folder may take its database."""
     project = Project.find()
     databases = [DatabaseChoice(url)] if url else []
-    configured = None
     with contextlib.suppress(Refused):  # With --url or --empty, the project's own setting need not be valid.
         configured = project.database(None, quiet=True)
         if configured and configured.address not in [database.address for database in databases]:
@@ -96,21 +94,21 @@ def _application_settings(url: str, folder: Path) -> ApplicationSettings:
     # A script such as `npm run migrate` may change to the tool's folder first.
     tool_folders = [project.root / tool.folder for tool in detect_tools(project.root)]
     folders = list(dict.fromkeys([folder, project.root, *tool_folders]))
-    files = [variables for directory in folders for variables in project.application_variables(directory)]
+    files = {path: values for directory in folders for path, values in project.application_variables(directory).items()}
     default_files: dict[str, str] = {}
     with contextlib.suppress(OSError, Refused):
         default_files = read_values(folder / ".env", folder / ".env.local")
     return ApplicationSettings(
-        sources=[dict(os.environ), *files],
+        sources=[dict(os.environ), *files.values()],
         real_urls=[database.url for database in databases],
         folders=folders,
-        is_main_known=configured is not None,
         loaded_by_default=default_files | dict(os.environ),
-        passed_on=_variables_to_pass_on([folder / ".env", project.root / ".env"], files),
+        passed_on=_variables_to_pass_on([folder / ".env", project.root / ".env"], files.values()),
+        dotenv_files=list(files),
     )
 
 
-def _variables_to_pass_on(paths: Sequence[Path], all_files: Sequence[Mapping[str, str]]) -> dict[str, str]:
+def _variables_to_pass_on(paths: Sequence[Path], all_files: Collection[Mapping[str, str]]) -> dict[str, str]:
     """Return the variables of `.env` for a tool that does not load the file, because a start script exports it."""
     variables = {}
     with contextlib.suppress(OSError, Refused):
@@ -119,9 +117,4 @@ def _variables_to_pass_on(paths: Sequence[Path], all_files: Sequence[Mapping[str
             is_overridden = any(file.get(name, variable.text) != variable.text for file in all_files)
             if not (variable.problem or is_overridden or name.startswith(_NOT_PASSED_ON)):
                 variables[name] = variable.text
-    # The redirection exports the addresses that it knows. Any other would bring a real database into a rehearsal.
-    for setting in find_settings(variables):
-        for piece, name in setting.names.items():
-            if piece != "engine":
-                variables.pop(name, None)
     return variables

@@ -111,7 +111,7 @@ class Safeguard:
         except BaseException as error:
             folder.remove()
             if isinstance(error, MatriarchError):
-                error.args = (f"The backup before the command failed. {error} --no-backup checks without it.",)
+                error.args = (f"The backup before the command failed. {error.cause} --no-backup checks without it.",)
             raise
         return _SafetyBackup(database, columns, name, folder)
 
@@ -122,9 +122,9 @@ class Safeguard:
             return None
         access = StoreAccess(StoreOptions())
         directory = access.spec.local
-        if directory is None or not Path(directory.path).is_relative_to(project.local_store):
+        if directory is None or not project.is_private_store(directory.path):
             return None
-        if not (project.local_store.exists() and access.encrypts and access.keys):
+        if not (project.local_stores[0].exists() and access.encrypts and access.keys):
             return None
         folder = await folder_for_backup(access.spec, access.open_folder, url)
         return await self._write(url, folder, access.keys)

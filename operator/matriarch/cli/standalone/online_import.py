@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import signal
 import sys
-from dataclasses import asdict
+from dataclasses import asdict, replace
 
 import typer
 
@@ -87,7 +87,7 @@ def _ask() -> None:
 
 def show_check(report: CheckReport, *, as_json: bool = False) -> None:
     if as_json:
-        terminal.show_json(asdict(report))
+        terminal.show_json(asdict(replace(report, findings=_for_command(report.findings))))
         return
     versions = f"PostgreSQL {report.source_version} to {report.target_version}"
     terminal.show(f"{versions}: {counted(report.tables, 'table')}, {size(report.size_bytes)}.")
@@ -115,7 +115,7 @@ def show_verification(result: Verification, *, as_json: bool = False) -> None:
 
 def show_status(status: ImportStatus, *, as_json: bool = False, tables: bool = True) -> None:
     if as_json:
-        terminal.show_json(asdict(status))
+        terminal.show_json(asdict(replace(status, problems=_for_command(status.problems))))
         return
     if tables and status.tables:
         rows = ((table.name, size(table.size_bytes), table.state, f"{table.percent}%") for table in status.tables)
@@ -145,8 +145,12 @@ def show_status(status: ImportStatus, *, as_json: bool = False, tables: bool = T
         terminal.show(_NEXT_STEP[status.phase])
 
 
+def _for_command(findings: tuple[Finding, ...]) -> tuple[Finding, ...]:
+    return tuple(replace(finding, fix=finding.next_step.command) for finding in findings)
+
+
 def _show_finding(finding: Finding) -> None:
     label = "needs --yes" if finding.severity == "consent" else finding.severity
     terminal.show(terminal.printable(f"{label}: {finding.message} [{finding.reason}]"))
-    if finding.fix:
-        terminal.show(terminal.printable(f"  {finding.fix}"))
+    if fix := finding.next_step.command:
+        terminal.show(terminal.printable(f"  {fix}"))

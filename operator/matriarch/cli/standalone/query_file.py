@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 from pathlib import Path
 
 from matriarch.common.errors import Refused
+from matriarch.common.text_files import decode_utf8
 from matriarch.migrations.statements import split_statements
 
 MAX_BYTES = 16 << 20
@@ -27,9 +27,7 @@ def read_queries(path: Path) -> list[str]:
         raise Refused(f"Cannot read {path}: {error.strerror}. Check --queries.", reason="Usage") from None
     if len(content) > MAX_BYTES:
         raise Refused(f"{path} is larger than {MAX_BYTES >> 20} MiB. Use a part of it.", reason="Usage")
-    text = _decode(content)
-    if "\0" in text:
-        raise Refused(f"{path} is not a text file. --queries takes SQL statements.", reason="Usage")
+    text = decode_utf8(content, path, reason="Usage")
     if not (statements := parse_queries(text)):
         raise Refused(f"{path} contains no SQL statement.", reason="Usage")
     return statements
@@ -63,14 +61,3 @@ def parse_queries(text: str) -> list[str]:
 def _is_one_per_line(lines: list[str]) -> bool:
     """`INSERT INTO t` or `WITH t AS (...)` followed by a SELECT on the next line is one statement."""
     return all(map(_STATEMENT_START.match, lines)) and not any(map(_INCOMPLETE.match, lines[:-1]))
-
-
-def _decode(content: bytes) -> str:
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return content.decode("utf-16", "replace")
-    if 0 in content[:2]:
-        return content.decode("utf-16-be" if content[0] == 0 else "utf-16-le", "replace")
-    try:
-        return content.decode()
-    except UnicodeDecodeError:
-        return content.decode("cp1252", "replace")

@@ -8,6 +8,7 @@ from typing import Any
 
 from matriarch.cli.standalone.insights import analyzed_server
 from matriarch.common.plural import counted
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import Node
 from matriarch.insights.postgresql.reader import open_reader
@@ -69,15 +70,21 @@ async def read_replication(target: Server) -> ReplicationState:
 
 def _faults(state: Any, replicas: list[Any]) -> Iterator[Condition]:
     if state["standby"] and not state["streaming"]:
-        yield Condition("FollowsSource", "False", "NoStream", "This standby is not streaming from a primary.")
+        yield Condition(
+            ConditionType.FOLLOWS_SOURCE, "False", "NoStream", "This standby is not streaming from a primary."
+        )
     if not state["can_send"]:
-        yield Condition("Advice", "True", "NoSenders", "wal_level or max_wal_senders allows no replica to connect.")
+        yield Condition(
+            ConditionType.ADVICE, "True", "NoSenders", "wal_level or max_wal_senders allows no replica to connect."
+        )
     if replicas and not state["sees_details"]:
-        yield Condition("Advice", "True", "Hidden", "The replicas' lag is hidden, because this role lacks pg_monitor.")
+        yield Condition(
+            ConditionType.ADVICE, "True", "Hidden", "The replicas' lag is hidden, because this role lacks pg_monitor."
+        )
     elif not state["standby"] and (names := state["synchronous_names"]):
         first, *others = names.upper().replace("(", " (").removeprefix("ANY ").removeprefix("FIRST ").split() or [""]
         needed = int(first) if first.isdecimal() and others and others[0].startswith("(") else 1
         connected = sum(row["sync_state"] in ("sync", "quorum") for row in replicas)
         if connected < needed:
             message = f"synchronous_standby_names needs {counted(needed, 'replica')}, with {connected} connected."
-            yield Condition("SyncDegraded", "True", "TooFewReplicas", message)
+            yield Condition(ConditionType.SYNC_DEGRADED, "True", "TooFewReplicas", message)

@@ -95,7 +95,9 @@ class Transfer:
         )
         return await in_thread(lambda: restore(request))
 
-    async def restore_server(self, server: Server, task: RestoreTask, *, into_postgres: bool = False) -> RestoreResult:
+    async def restore_server(
+        self, server: Server, task: RestoreTask, *, into_postgres: bool = False, holds_jobs: bool = False
+    ) -> RestoreResult:
         """Restore a logical backup. Warnings go to the tracker."""
         from matriarch.backup.postgresql.load import created_roles, restore
         from matriarch.backup.postgresql.load.request import RestoreRequest
@@ -109,6 +111,7 @@ class Transfer:
             keys=self.keys,
             task=task,
             into_postgres=into_postgres,
+            holds_jobs=holds_jobs,
             tracker=self.tracker,
             stop=self.stop,
         )

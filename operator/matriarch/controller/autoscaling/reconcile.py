@@ -23,6 +23,7 @@ from matriarch.decide.autoscaling import replicas, requests, volume
 from matriarch.decide.autoscaling.decision import Change, Obstacle
 from matriarch.decide.cluster.facts import Claim
 from matriarch.decide.cluster.volume_growth import size_text, unfinished_expansion
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.maintenance.window import is_open
 from matriarch.decide.objects import condition_of, parse_time, rfc3339
@@ -33,7 +34,7 @@ from matriarch.resources.names import CLUSTER_LABEL
 
 KIND = "Autoscaler"
 MANAGER = "matriarch-autoscaler"
-CONDITION = "Autoscaling"
+CONDITION = ConditionType.AUTOSCALING
 INTERVAL = 30.0  # seconds
 FORECAST_TIMEOUT = 20.0
 

@@ -10,9 +10,8 @@ from dataclasses import dataclass
 
 from matriarch.controller.backup.context import BackupContext, cluster_store_location, is_base
 from matriarch.controller.backup.store import address
-from matriarch.decide.backup.outcome import backup_defect, is_good_backup
 from matriarch.decide.backup.recoverable import current_gap
-from matriarch.decide.objects import status_of
+from matriarch.decide.objects import Manifest, status_of
 from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.kube.client import Object
 
@@ -31,7 +30,7 @@ class _Base:
     lsn: str
 
     @classmethod
-    def from_status(cls, status: Object) -> _Base:
+    def from_status(cls, status: Manifest) -> _Base:
         return cls(
             id=status.get("id", ""),
             finished_at=status["finishedAt"],
@@ -60,13 +59,13 @@ def find(context: BackupContext) -> Object | None:
 
 def _good_bases(context: BackupContext, inspection: Object) -> list[_Base]:
     """Return the inspection's backups that are still good, and those taken since, oldest first."""
-    bad_ids = {status_of(backup).get("id") for backup in context.own if backup_defect(backup) is not None}
+    bad_ids = {backup.id for backup in context.own if backup.defect is not None}
     statuses = [status for status in inspection.get("bases") or () if status["id"] not in bad_ids]
 
     for backup in context.own:
-        status = status_of(backup)
+        status = backup.status
         is_new = status.get("finishedAt", "") >= inspection.get("checkedAt", "0")
-        if is_new and is_good_backup(backup) and is_base(context, backup):
+        if is_new and backup.is_good and is_base(context, backup):
             statuses.append(status)
 
     by_id = {base.id: base for base in map(_Base.from_status, statuses)}

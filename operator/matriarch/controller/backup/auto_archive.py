@@ -26,8 +26,6 @@ from matriarch.controller.env import Env
 from matriarch.decide.backup.auto_archive import (
     AutoArchiveFacts,
     AutoArchiveState,
-    explain_refusal,
-    is_refusal_final,
     step,
     step_requested,
     wants_to_begin,
@@ -76,6 +74,12 @@ def _effective_defaults(
         return defaults
     # keep the store even if another is now listed first
     return replace(defaults, wal_archive=replace(wal, store=store))
+
+
+def proven_store(cluster: DatabaseCluster, notes: Mapping[str, str]) -> str | None:
+    """Return the store in which the archive has stored WAL, if it has. `notes` are the Lease's annotations."""
+    begun = _state_from_status(cluster) or _state_from_lease(notes)
+    return begun.store if begun is not None and begun.proven else None
 
 
 def _is_refused(cluster: DatabaseCluster, begun: AutoArchiveState | None) -> bool:
@@ -176,14 +180,11 @@ def _collect_facts(
     idle = "ArchivingWal" in true and archive is not None and not archive.pending
     pressure = "VolumePressure" in true
     problem = (archive.message if archive is not None else None) or ""
-    unsuitable = False
-    if any(c.type == "ArchivingWal" and c.reason == Reason.STORE_OVERWRITES for c in cluster.status.conditions):
-        unsuitable = is_refusal_final(
-            problem,
-            opted_in=default is not None and default.conditional_writes_optional,
-            can_await_new_pods=_outdated(cluster) and not pressure,
-        )
-        problem = explain_refusal(problem)
+    is_refused = any(
+        c.type == "ArchivingWal" and c.reason == Reason.STORE_OVERWRITES for c in cluster.status.conditions
+    )
+    # With the opt-in, the archiver stops refusing as soon as it gets the new configuration.
+    opted_in = default is not None and default.conditional_writes_optional
     return AutoArchiveFacts(
         now=env.now(),
         buckets=tuple(_buckets(cluster)),
@@ -193,7 +194,7 @@ def _collect_facts(
         failing=not idle and cluster.status.primary is not None and not _outdated(cluster),
         pressure=pressure,
         problem=problem,
-        unsuitable=unsuitable,
+        unsuitable=is_refused and not opted_in,
     )
 
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from matriarch.api.backup.options import BackupOptions
 from matriarch.common.digests import short_digest
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext, creation_order, is_base, is_finished, pages_location
@@ -20,12 +21,15 @@ from matriarch.controller.bootstrap.state import BootstrapPhase
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
 from matriarch.decide.backup.base_backup import Attempt, next_attempt
-from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.backup.record import (
+    BackupRecord,
+    parse_backups,
+)
 from matriarch.decide.backup.unreadable import backup_to_repeat
 from matriarch.decide.jobs import Phase
-from matriarch.decide.objects import Manifest, annotations_of, condition_of, parse_time, status_of, status_time
+from matriarch.decide.objects import Manifest, annotations_of, condition_of, parse_time, status_of
 from matriarch.decide.restore.facts import RestoreStep, StepState
-from matriarch.decide.sqlite.litestream import WAITING_FOR_BACKUP
+from matriarch.decide.sqlite.shipping import WAITING_FOR_BACKUP
 from matriarch.kube.client import Object
 from matriarch.resources.backup import RESTORE, backup_resource
 from matriarch.resources.members import PARENT_LABEL, members
@@ -56,7 +60,7 @@ def archive_problem(context: BackupContext) -> str | None:
 
     Manual logical backups do not count as a start: a base backup without a schedule retains WAL until it is deleted.
     """
-    methods = {_method_of(b) for b in context.own if status_of(b).get("phase") == Phase.COMPLETE}
+    methods = {backup.method for backup in context.own if backup.is_complete}
     return archive_bases.why_unusable(context) if "physical" in methods or (methods and context.schedules) else None
 
 
@@ -82,7 +86,7 @@ async def ensure(env: Env, context: BackupContext) -> bool:
         series = _series(context, problem)
     else:
         return False
-    if any(_serves(context, backup, method) for backup in context.open):
+    if any(_serves(context, backup, method) for backup in parse_backups(context.open)):
         return False
     if (number := next_attempt(_attempts(context, series), context.now)) is None:
         return False
@@ -97,9 +101,9 @@ async def _start_chain(env: Env, context: BackupContext) -> bool:
     shipping = condition_of(context.cluster_object, "Shipping")
     since = parse_time(shipping.get("lastTransitionTime")) if shipping.get("reason") == WAITING_FOR_BACKUP else None
     for backup in context.own:
-        is_recent = since is None or (status_time(backup, "finishedAt") or since) >= since
-        is_there = _store_of(context, backup) == location.store.name and status_of(backup).get("startsChain")
-        if is_recent and is_there and is_good_backup(backup):
+        is_recent = since is None or (backup.finished_at or since) >= since
+        is_there = _store_of(context, backup) == location.store.name and backup.starts_chain
+        if is_recent and is_there and backup.is_good:
             return False
     series = _series(context, f"pages/{location.store.name}/{since}")
     if (number := next_attempt(_attempts(context, series), context.now)) is None:
@@ -109,7 +113,7 @@ async def _start_chain(env: Env, context: BackupContext) -> bool:
     return await _create(env, context, manifest)
 
 
-def _unreadable_backups(context: BackupContext) -> dict[str, Manifest]:
+def _unreadable_backups(context: BackupContext) -> dict[str, BackupRecord]:
     """Return, by store name, the Backup that has to be taken again because its key was replaced."""
     found = {}
     for store in context.stores:
@@ -119,21 +123,21 @@ def _unreadable_backups(context: BackupContext) -> dict[str, Manifest]:
     return found
 
 
-def _store_of(context: BackupContext, backup: Object) -> str | None:
+def _store_of(context: BackupContext, backup: BackupRecord) -> str:
     if context.has_members:  # Only the parts of such a Backup record their store.
-        return str(backup["spec"].get("store") or context.stores[0].name)
-    name: str | None = status_of(backup).get("store", {}).get("name")
-    return name
+        return str(backup.resource["spec"].get("store") or context.stores[0].name)
+    return backup.store
 
 
-async def _repeat_with_new_key(env: Env, context: BackupContext, store: str, unreadable: Manifest) -> bool:
-    series = _series(context, unreadable["metadata"]["uid"])
+async def _repeat_with_new_key(env: Env, context: BackupContext, store: str, unreadable: BackupRecord) -> bool:
+    series = _series(context, unreadable.resource["metadata"]["uid"])
     number = next_attempt(_attempts(context, series), context.now)
     if number is None or context.open or _may_archive_with_old_key(context, store):
         return False
-    method = "physical" if context.has_members else _method_of(unreadable)
+    method = unreadable.method
     name = f"{context.name}-base-{series}-{number}"
-    spec = {key: value for key, value in unreadable["spec"].items() if key in ("format", "jobs", "target", "maxRate")}
+    options = BackupOptions.model_validate(unreadable.resource["spec"])
+    spec = options.model_dump(by_alias=True, exclude_none=True, exclude={"incremental"})  # No parent is readable.
     spec |= {"cluster": context.name, "store": store, "method": method}
     schedule = _schedules(context, store).get(method)
     manifest = backup_resource(context.namespace, name, spec, {ATTEMPT: f"{series}-{number}"}, schedule)
@@ -188,8 +192,8 @@ def _needs_backup(context: BackupContext, replacement: _Replacement) -> bool:
     return not good or (has_begun and not any(_serves(context, backup, replacement.method) for backup in good))
 
 
-def _serves(context: BackupContext, backup: Object, method: str) -> bool:
-    return context.has_members or _method_of(backup) in (_method(context, _store(context), method), "physical")
+def _serves(context: BackupContext, backup: BackupRecord, method: str) -> bool:
+    return context.has_members or backup.method in (_method(context, _store(context), method), "physical")
 
 
 def _is_suspended(context: BackupContext, store: str) -> bool:
@@ -212,16 +216,17 @@ def _may_replace_base(context: BackupContext) -> bool:
 
 def _attempts(context: BackupContext, series: str) -> list[Attempt]:
     attempts = []
-    for backup in context.backups:
-        number = _attempt(backup).removeprefix(f"{series}-")
+    for backup in context.records:
+        number = annotations_of(backup.resource).get(ATTEMPT, "").removeprefix(f"{series}-")
         if number.isdecimal():
-            attempts.append(Attempt(number=int(number), failed_at=_failed_at(backup)))
+            failed_at = backup.finished_at if backup.phase == Phase.FAILED else None
+            attempts.append(Attempt(number=int(number), failed_at=failed_at))
     return attempts
 
 
 async def _new_shard(env: Env, context: BackupContext, parent: str) -> _Replacement | None:
     """A sharded cluster that has backups gets no further restore point until each of its shards has one."""
-    if any(is_good_backup(backup) and is_base(context, backup) for backup in context.own):
+    if any(backup.is_good and is_base(context, backup) for backup in context.own):
         return None
     cluster = await env.kube.get("DatabaseCluster", context.namespace, parent) or {}
     status = status_of(cluster)
@@ -272,22 +277,21 @@ def _replacement(context: BackupContext) -> _Replacement | None:
 def _has_backups_of_replaced_data(context: BackupContext) -> bool:
     """Detect a major upgrade, or a physical in-place restore whose Restore was deleted."""
     created_at = parse_time(context.cluster.metadata.creation_timestamp) if context.cluster is not None else None
-    current_names = {backup["metadata"]["name"] for backup in context.own}
-    of_other_data = [backup for backup in context.backups if backup["metadata"]["name"] not in current_names]
-    end_times = (status_time(backup, "finishedAt") for backup in of_other_data)
+    current_names = {backup.name for backup in context.own}
+    end_times = (backup.finished_at for backup in context.records if backup.name not in current_names)
     return created_at is not None and any(time is not None and time > created_at for time in end_times)
 
 
-def _good_backups(context: BackupContext, replacement: _Replacement) -> list[Object]:
+def _good_backups(context: BackupContext, replacement: _Replacement) -> list[BackupRecord]:
     """Return the backups from which the current data can be restored, directly or through the WAL archive."""
-    good = [backup for backup in context.own if is_good_backup(backup)]
+    good = [backup for backup in context.own if backup.is_good]
     if (since := replacement.since) is None:
         return good
     return [
         backup
         for backup in good
         if is_base(context, backup)
-        or ((status_time(backup, "startedAt") or since) >= since and RESTORE not in annotations_of(backup))
+        or ((backup.started_at or since) >= since and RESTORE not in annotations_of(backup.resource))
     ]
 
 
@@ -341,17 +345,9 @@ def _series(context: BackupContext, cause: object) -> str:
     return short_digest(identity, length=6)
 
 
-def _attempt(backup: Object) -> str:
-    return str(annotations_of(backup).get(ATTEMPT) or "")
-
-
-def _method_of(resource: Manifest) -> str:
-    return str(resource["spec"].get("method") or "logical")
+def _method_of(schedule: Manifest) -> str:
+    return str(schedule["spec"].get("method") or "logical")
 
 
 def _steps(restore: Object) -> dict[str, str]:
     return {step["name"]: step["state"] for step in restore["status"].get("steps") or ()}
-
-
-def _failed_at(backup: Object) -> datetime | None:
-    return status_time(backup, "finishedAt") if status_of(backup).get("phase") == Phase.FAILED else None

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import Any
 
 from matriarch.api.backup.spec import Backup
 from matriarch.api.backup.stores import BackupStore
-from matriarch.api.cluster.defaults import ClusterDefaults, WalArchiveDefaults, fill
+from matriarch.api.cluster.defaults import ClusterDefaults, WalArchiveDefaults, fill, shipping_settings
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.topology import has_members
 from matriarch.common.units import quantity
@@ -20,16 +19,21 @@ from matriarch.controller.bootstrap.state import is_searching
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.major_upgrade.data_version import with_reported_version
+from matriarch.decide.backup.record import (
+    BackupRecord,
+    parse_backups,
+    verified_backup_ids,
+)
 from matriarch.decide.jobs import Phase
 from matriarch.decide.migration.backups import rollback_backups
-from matriarch.decide.objects import labels_of, parse_time, status_of
+from matriarch.decide.objects import Manifest, labels_of, parse_time, status_of
 from matriarch.decide.restore.live import is_live
 from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.decide.waits import STALL_TIMEOUT
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid
 from matriarch.kube.listing import backups_of, list_if_installed
-from matriarch.repository import names, records
+from matriarch.repository import names
 from matriarch.resources.jobs.job import labels
 
 PINNED_LABEL = "matriarch.dev/pinned"
@@ -65,6 +69,11 @@ class BackupContext:
     """The name of a Restore that has not yet determined which backup it reads."""
     has_live_restore: bool = False
     """Whether a Restore of tables or an undo is running. It may read archived WAL."""
+    records: tuple[BackupRecord, ...] = field(init=False)
+    """The same Backups as `backups`, parsed."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "records", tuple(parse_backups(self.backups)))
 
     @property
     def is_sqlite(self) -> bool:
@@ -102,7 +111,7 @@ class BackupContext:
         return tuple(b for b in self.backups if not is_finished(b) and not b["metadata"].get("deletionTimestamp"))
 
     @property
-    def own(self) -> tuple[Object, ...]:
+    def own(self) -> tuple[BackupRecord, ...]:
         """The Backups of the cluster's current data.
 
         This excludes the Backups of a deleted cluster of the same name, unless this cluster adopted its data, and the
@@ -111,7 +120,7 @@ class BackupContext:
         identifier = self.cluster.status.system_identifier if self.cluster is not None else None
         created_at = parse_time(self.cluster.metadata.creation_timestamp) if self.cluster is not None else None
         folder = backup_store.folder(self.namespace, self.name, identifier) if identifier else None
-        return tuple(b for b in self.backups if not _is_of_other_data(status_of(b), created_at, folder))
+        return tuple(b for b in self.records if not _is_of_other_data(b, created_at, folder))
 
     @property
     def restoring(self) -> Object | None:
@@ -141,27 +150,27 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
             r["spec"]["target"]["cluster"] == name and is_live(r["spec"]) and not is_finished(r) for r in restores
         ),
         schedules=tuple(s for s in schedules if s["spec"]["cluster"] == name),
-        proven=tuple(sorted(records.verified_backup_ids(ours, restores, schedules))),
+        proven=tuple(sorted(verified_backup_ids(parse_backups(ours), restores, schedules))),
         read=(*needed_by_restores(ours, restores), *rollback_backups(migrations, ours)),
         choosing=next((r["metadata"]["name"] for r in restores if is_choosing(r, now)), ""),
     )
 
 
-def _is_of_other_data(status: Mapping[str, Any], created_at: datetime | None, folder: str | None) -> bool:
+def _is_of_other_data(backup: BackupRecord, created_at: datetime | None, folder: str | None) -> bool:
     """Return whether a Backup belongs to data other than the cluster's current data.
 
     It does if it is in another folder, and either finished before the cluster was created or records a different system
     identifier.
     """
-    ended = parse_time(status.get("finishedAt"))
-    system = status.get("systemIdentifier")
-    if status.get("folder") == folder:
+    ended = backup.finished_at
+    system = backup.system_identifier
+    if backup.folder == folder:
         return False
-    replaced = folder is not None and system is not None and not folder.endswith(f"-{system}")
+    replaced = folder is not None and system != "" and not folder.endswith(f"-{system}")
     return replaced or (ended is not None and created_at is not None and ended < created_at)
 
 
-def is_pinned(backup: Object) -> bool:
+def is_pinned(backup: Manifest) -> bool:
     """Return whether a user pinned the Backup, which keeps both its data in the store and the resource."""
     return labels_of(backup).get(PINNED_LABEL) == "true"
 
@@ -237,7 +246,7 @@ def is_archive_location(context: BackupContext, location: StoreLocation | None) 
 
 def pages_location(context: BackupContext) -> StoreLocation | None:
     """Return where a SQLite cluster ships its changed pages, or None if it does not."""
-    settings = context.cluster.spec.backup if context.cluster is not None else None
+    settings = shipping_settings(context.cluster) if context.cluster is not None else None
     if settings is None or not settings.ships_pages or settings.shipping_store is None:
         return None
     return cluster_store_location(context, settings.shipping_store.name)
@@ -248,20 +257,26 @@ def is_pages_location(context: BackupContext, location: StoreLocation) -> bool:
     return pages is not None and backup_store.address(pages) == backup_store.address(location)
 
 
-def is_base(context: BackupContext, backup: Object) -> bool:
+def is_base(context: BackupContext, backup: BackupRecord) -> bool:
     """Return whether the cluster's current WAL archive can be replayed onto this complete Backup."""
-    location = backup_store.location_of(Backup.model_validate(backup))
-    return backup["spec"].get("method") == "physical" and is_archive_location(context, location)
+    location = backup_store.location_of(Backup.model_validate(backup.resource))
+    return backup.is_physical and is_archive_location(context, location)
 
 
-async def ensure_key(env: Env, context: BackupContext, location: StoreLocation) -> None:
+def store_locations(context: BackupContext) -> list[StoreLocation]:
+    return [location for store in context.stores if (location := cluster_store_location(context, store.name))]
+
+
+async def ensure_key(env: Env, context: BackupContext) -> None:
     if context.cluster is None or not is_searching(context.cluster):  # a predecessor needs its own key back
-        await encryption_key.ensure(env.kube, context.namespace, context.name, location, context.backups)
+        await encryption_key.ensure(
+            env.kube, context.namespace, context.name, store_locations(context), context.backups
+        )
 
 
 async def prepare(env: Env, context: BackupContext, place: StoreLocation) -> None:
     """Create the operator-managed encryption key, and create or expand the claim of a local store."""
-    await ensure_key(env, context, place)
+    await ensure_key(env, context)
     desired = backup_store.desired_claim(place, context.namespace, labels(context.name, "store"))
     if desired is None:
         return
@@ -295,13 +310,13 @@ async def _grow(env: Env, context: BackupContext, existing: Object, desired: Obj
             await env.recorder.record(context.cluster_object, "StoreNotGrown", message, kind="Warning")
 
 
-def is_finished(backup: Object) -> bool:
+def is_finished(backup: Manifest) -> bool:
     """Return whether a Backup or Restore has finished. A finished one never changes again."""
     phase = status_of(backup).get("phase")
     return phase in (Phase.COMPLETE, Phase.FAILED)
 
 
-def creation_time(backup: Object) -> datetime:
+def creation_time(backup: Manifest) -> datetime:
     """Return the object's creation time."""
     return datetime.fromisoformat(backup["metadata"]["creationTimestamp"])
 

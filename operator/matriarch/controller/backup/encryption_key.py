@@ -1,8 +1,8 @@
-"""Manage the backup encryption key that the operator generates for a cluster.
+"""Manage the Secrets that hold a cluster's backup encryption keys.
 
-The key is generated once, and is kept when the cluster is deleted. If it disappears while backups depend on it, the
-operator does not generate a replacement. Unreadable backups are data loss that an administrator must see, and a new key
-would hide it.
+The operator generates a key only for stores on volumes, which share the fate of its Secret; see `bucket_key.py` for the
+others. That key is kept when the cluster is deleted. If it disappears while backups depend on it, the operator does not
+generate a replacement. Unreadable backups are data loss that an administrator must see, and a new key would hide it.
 """
 
 from __future__ import annotations
@@ -12,25 +12,29 @@ import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from matriarch.api.cluster.defaults import backup_key
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.backup.store import StoreLocation, read_key
-from matriarch.decide.backup.encryption import SAVED, KeyDependency
+from matriarch.decide.backup.encryption import (
+    FOR_VOLUMES,
+    KEY_MISSING,
+    KeyDependency,
+    default_secret_name,
+    is_marked_saved,
+    missing_key_message,
+)
 from matriarch.decide.jobs import JobDependency, Phase
-from matriarch.decide.objects import annotations_of, secret_data, status_of
+from matriarch.decide.objects import labels_of, secret_data, status_of
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import ApiError, Conflict, Forbidden, Invalid, WebhookUnavailable
 from matriarch.repository.crypto.keys import PASSPHRASE, Kek, PassphraseKey
 from matriarch.resources.jobs.job import labels
-from matriarch.resources.names import KEPT
+from matriarch.resources.names import BACKUP_OF_LABEL, KEPT
 from matriarch.resources.store_secrets import KEY
 
 KEY_ID = "matriarch.dev/key-id"
 
 log = logging.getLogger(__name__)
-
-
-def generated_secret_name(cluster: str) -> str:
-    """Return the name of the Secret that holds the cluster's generated key."""
-    return f"{cluster}-backup-key"
 
 
 def find_dependent_backup(secret: str, backups: Iterable[Object]) -> str | None:
@@ -86,24 +90,25 @@ async def ids(kube: Kube, namespace: str, backups: Iterable[Object], current: Ma
     return frozenset(key for key in key_ids if key is not None)
 
 
-async def ensure(kube: Kube, namespace: str, cluster: str, location: StoreLocation, backups: Iterable[Object]) -> None:
-    """Generate the key if the operator manages it and no Backup depends on an earlier one.
-
-    A Secret with a user-chosen name must be created by the user.
-    """
-    if location.key is None or location.key.name != generated_secret_name(cluster) or (location.key.key or KEY) != KEY:
+async def ensure(
+    kube: Kube, namespace: str, cluster: str, locations: Iterable[StoreLocation], backups: Iterable[Object]
+) -> None:
+    """Generate the cluster's default key if only volumes use it, and no Backup depends on an earlier one."""
+    name = default_secret_name(cluster)
+    stores = [place.store for place in locations if place.key and (place.key.name, place.key.key) == (name, KEY)]
+    if not stores:
         return
-    existing = await kube.get("Secret", namespace, location.key.name)
-    if existing is not None:
+    if (existing := await kube.get("Secret", namespace, name)) is not None:
         await protect_from_pruning(kube, existing, labels(cluster, "key"))
-    if existing is not None or find_dependent_backup(location.key.name, backups):
+        return
+    if any(store.local is None for store in stores) or find_dependent_backup(name, backups):
         return
     key = Kek.generate()
     metadata = {
-        "name": location.key.name,
+        "name": name,
         "namespace": namespace,
         "labels": labels(cluster, "key"),
-        "annotations": {KEY_ID: key.id, **KEPT},
+        "annotations": {KEY_ID: key.id, FOR_VOLUMES: "true", **KEPT},
     }
     data = secret_data({KEY: base64.b64encode(key.secret).decode()})
     try:
@@ -111,6 +116,21 @@ async def ensure(kube: Kube, namespace: str, cluster: str, location: StoreLocati
     except Conflict:
         return  # another controller replica created the key first
     log.info("generated encryption key %s for the backups of %s/%s", key.id, namespace, cluster)
+
+
+async def inherit(kube: Kube, copy: Object, source: DatabaseCluster | None, restored: StoreLocation | None) -> None:
+    """Name the source's key in the manifest of a Restore's new cluster, unless that has a key of its own."""
+    settings = copy["spec"].get("backup") or {}
+    if settings.get("encryption") or all("encryption" in store for store in settings.get("stores", ())):
+        return
+    key = restored.key if restored is not None else None
+    if source is not None and source.spec.backup is not None:
+        shared = [store for store in source.spec.backup.stores if store.encryption is None]
+        key = backup_key(source.name, source.spec.backup, shared[0]) if shared else key
+    own = default_secret_name(copy["metadata"]["name"])
+    if key is not None and await kube.get("Secret", copy["metadata"]["namespace"], own) is None:
+        encryption = {"keySecret": key.model_dump(by_alias=True, exclude_none=True)}
+        copy["spec"]["backup"] = {**settings, "encryption": encryption}
 
 
 async def protect_from_pruning(kube: Kube, existing: Object, ours: Mapping[str, str]) -> ApiError | None:
@@ -130,23 +150,26 @@ async def protect_from_pruning(kube: Kube, existing: Object, ours: Mapping[str, 
     return None
 
 
-def report_lost_key(
-    needs: tuple[JobDependency, ...], location: StoreLocation, cluster: str, backups: Iterable[Object]
+def explain_missing_key(
+    needs: tuple[JobDependency, ...], location: StoreLocation, namespace: str, backups: Iterable[Object]
 ) -> tuple[JobDependency, ...]:
-    """Report a missing generated key as `KeyLost` if backups depend on it, with a message that explains the risk."""
-    if location.key is None or location.key.name != generated_secret_name(cluster):
+    """Say how to provide the default key, if it is missing. That is `KeyLost` if backups depend on it."""
+    key = location.key
+    if key is None or key.name != default_secret_name(location.cluster):
         return needs
-    holder = find_dependent_backup(location.key.name, backups)
-    if holder is None:
-        return needs
-    lost = (
-        f"Secret {location.key.name} is missing, and backups such as Backup {holder} cannot be decrypted without "
-        "its key. Restore the Secret from your copy. Without a copy, those backups are lost: delete their "
-        "Backup resources, and a new key is generated."
-    )
+    if (holder := find_dependent_backup(key.name, backups)) is not None:
+        reason = "KeyLost"
+        problem = (
+            f"Secret {key.name} is missing, and backups such as Backup {holder} cannot be decrypted without "
+            "its key. Restore the Secret from your copy. Without a copy, those backups are lost: delete their "
+            "Backup resources to start again with a new key."
+        )
+    else:
+        reason = KEY_MISSING
+        problem = missing_key_message(key.name, key.key, namespace)
     return tuple(
-        replace(need, found=frozenset(need.keys), problem=lost, reason="KeyLost")
-        if need.name == location.key.name and need.found is None
+        replace(need, found=frozenset(need.keys), problem=problem, reason=reason)
+        if need.name == key.name and need.found is None
         else need
         for need in needs
     )
@@ -159,6 +182,17 @@ def fingerprint(secret: Object | None, entry: str | None) -> str | None:
     return PASSPHRASE if isinstance(key, PassphraseKey) else key.id
 
 
-def is_marked_saved(secret: Object | None) -> bool:
-    """Return whether a user has annotated the Secret to confirm that a copy of the key is kept elsewhere."""
-    return annotations_of(secret).get(SAVED, "").lower() in ("true", "yes")
+async def is_saved(kube: Kube, secret: Object | None) -> bool | None:
+    """Return whether a user holds a generated key: it is marked as saved, or its cluster's spec names it.
+
+    Return None for any other key. The spec of a copy or a member does not count, because the operator wrote it.
+    """
+    if secret is None or (cluster := labels_of(secret).get(BACKUP_OF_LABEL)) is None:
+        return None
+    if is_marked_saved(secret):
+        return True
+    metadata = secret["metadata"]
+    owner = await kube.get("DatabaseCluster", metadata["namespace"], cluster)
+    settings = (owner or {}).get("spec", {}).get("backup", {})
+    named = [part.get("encryption", {}).get("keySecret", {}) for part in (settings, *settings.get("stores", ()))]
+    return None if any(key.get("name") == metadata["name"] for key in named) else False

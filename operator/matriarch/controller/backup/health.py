@@ -33,14 +33,17 @@ from matriarch.decide.backup import encryption
 from matriarch.decide.backup.emptied import Emptying
 from matriarch.decide.backup.emptied_cluster import current_emptying
 from matriarch.decide.backup.health import OVERDUE_AFTER, STORE_INACCESSIBLE, HealthFacts, backup_health, newest
-from matriarch.decide.backup.outcome import backup_defect, can_attempt_restore, is_good_backup, is_unrestorable
+from matriarch.decide.backup.record import (
+    BackupRecord,
+    newest_backup,
+)
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.cluster import member_backup_fault
-from matriarch.decide.jobs import Phase
-from matriarch.decide.objects import condition_of, labels_of, rfc3339, status_of, status_time, without_none
+from matriarch.decide.jobs import REQUEUE_DELAY, Phase
+from matriarch.decide.objects import condition_of, rfc3339, status_of, status_time, without_none
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
-from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import members
 
 MANAGER = "matriarch-backup"
@@ -86,6 +89,8 @@ async def report(env: Env, context: BackupContext) -> None:
     maintenance = await store_maintenance.maintain_stores(env, with_data)
     member_clusters = await _read_members(env, context)
     healthy = _healthy_condition(context, _store_problem(context, maintenance.stores, member_clusters))
+    if keys.obstacle is not None:
+        healthy = Condition(ConditionType.BACKUP_HEALTHY, "False", keys.obstacle.reason, keys.obstacle.message)
     if healthy.status != "False":
         healthy = member_backup_fault(member_clusters) or healthy
     gone = await store_keys.missing_key_condition(env, context, keys, maintenance.stores)
@@ -102,6 +107,8 @@ async def report(env: Env, context: BackupContext) -> None:
         begun := await auto_archive.next_archive_status(context.cluster, with_data.defaults, context.open, env)
     ):
         summary["archive"] = begun
+    if keys.obstacle is not None:  # no event signals a new Secret
+        env.queue.add_after(Key(OF_CLUSTER, context.namespace, context.name), REQUEUE_DELAY.total_seconds())
     if maintenance.stores:
         summary["stores"] = store_keys.with_key_ids(maintenance.stores, keys)
         env.queue.add_after(Key(OF_CLUSTER, context.namespace, context.name), STORE_POLL)
@@ -126,11 +133,16 @@ async def report(env: Env, context: BackupContext) -> None:
             return
     except NotFound:
         return  # the cluster was deleted meanwhile
-    if any(
+    had_key = condition_of(cluster, "BackupHealthy").get("reason") not in (encryption.KEY_MISSING, "MissingSecret")
+    was_unsaved = encryption.has_only_key(cluster)
+    is_unsaved = any(condition.reason == encryption.NOT_SAVED for condition in keys.conditions)
+    has_key_changed = had_key != (keys.obstacle is None) or was_unsaved != is_unsaved
+    if has_key_changed or any(
         summary.get(key) != (current_status.get("backup") or {}).get(key)
         for key in ("archive", "bases", "coveredUntil")
     ):
-        # The first backup waits for the instances to archive, and the recovery window and point for a backup.
+        # The first backup waits for the instances to archive, the archive for its key, and the recovery window and
+        # point for a backup.
         env.enqueue("DatabaseCluster", context.namespace, context.name)
     if maintenance.has_result:  # the conditions above do not reflect it yet
         env.enqueue(OF_CLUSTER, context.namespace, context.name)
@@ -146,7 +158,7 @@ def _store_problem(
     context: BackupContext, stores: Iterable[Mapping[str, Any]], member_clusters: Iterable[Object]
 ) -> str | None:
     """Return why a store with backups cannot be accessed. The members of a parent check its stores."""
-    in_use = {status_of(backup).get("store", {}).get("name") for backup in filter(can_attempt_restore, context.own)}
+    in_use = {backup.store for backup in context.own if backup.can_attempt_restore}
     for entry in stores:
         if entry.get("accessError") and (entry["name"] in in_use or entry.get("backups")):
             return f"Store {entry['name']} cannot be accessed with its present settings: {entry['accessError']}"
@@ -167,23 +179,23 @@ def _unrestored_emptying(context: BackupContext) -> Emptying | None:
 
 def _healthy_condition(context: BackupContext, store_problem: str | None = None) -> Condition:
     unrepaired = _failure_in_one_store(context)
-    failed = unrepaired or _newest(context, Phase.FAILED)
-    complete = _newest(context, Phase.COMPLETE)
-    suspect = _newest(context, Phase.COMPLETE, suspect=True)
-    defect = backup_defect(suspect) if suspect and is_unrestorable(suspect) else None
+    failed = unrepaired or _newest(context.own, Phase.FAILED)
+    complete = _newest(context.own, Phase.COMPLETE)
+    suspect = _newest(context.own, Phase.COMPLETE, suspect=True)
+    defect = suspect.defect if suspect and suspect.is_unrestorable else None
     due, broken = _last_due_times(context)
-    failure = status_of(failed)
+    failure = failed.status if failed else {}
     status, reason, message = backup_health(
         HealthFacts(
             configured=cluster_store_location(context, None) is not None,
             now=context.now,
-            last_success=status_time(complete, "finishedAt"),
-            last_failure=status_time(failed, "finishedAt"),
+            last_success=complete.finished_at if complete else None,
+            last_failure=failed.finished_at if failed else None,
             is_failure_last_in_its_store=unrepaired is not None,
-            last_failure_name=failed["metadata"]["name"] if failed else "",
+            last_failure_name=failed.name if failed else "",
             last_failure_message=(failure.get("error") or {}).get("message") or "see its conditions.",
-            last_suspect=status_time(suspect, "finishedAt"),
-            last_suspect_name=suspect["metadata"]["name"] if suspect else "",
+            last_suspect=suspect.finished_at if suspect else None,
+            last_suspect_name=suspect.name if suspect else "",
             last_suspect_failure=defect.message if defect else None,
             due=due,
             broken=broken,
@@ -197,26 +209,23 @@ def _healthy_condition(context: BackupContext, store_problem: str | None = None)
             running_name=context.open[0]["metadata"]["name"] if context.open else "",
         )
     )
-    return Condition("BackupHealthy", status, reason, message)
+    return Condition(ConditionType.BACKUP_HEALTHY, status, reason, message)
 
 
-def _failure_in_one_store(context: BackupContext) -> Object | None:
+def _failure_in_one_store(context: BackupContext) -> BackupRecord | None:
     """Return a failed Backup that no good one has followed in its store. Another store does not make up for it."""
     if len(context.stores) < 2:
         return None
 
-    def store_name(backup: Object) -> str:
+    def store_name(backup: BackupRecord) -> str:
         # A Backup that failed early has no store in its status.
-        return str(
-            status_of(backup).get("store", {}).get("name") or backup["spec"].get("store", context.stores[0].name)
-        )
+        return str(backup.store or backup.resource["spec"].get("store", context.stores[0].name))
 
     for store in context.stores:
-        backups = tuple(backup for backup in context.backups if store_name(backup) == store.name)
-        in_store = replace(context, backups=backups)
-        failed = _newest(in_store, Phase.FAILED)
-        succeeded_at = status_of(_newest(in_store, Phase.COMPLETE)).get("finishedAt", "")
-        if failed is not None and failed["status"]["finishedAt"] > succeeded_at:
+        backups = [backup for backup in context.own if store_name(backup) == store.name]
+        failed = _newest(backups, Phase.FAILED)
+        good = _newest(backups, Phase.COMPLETE)
+        if failed is not None and (good is None or failed.status["finishedAt"] > good.status["finishedAt"]):
             return failed
     return None
 
@@ -242,18 +251,18 @@ def _restoring_conditions(context: BackupContext) -> list[Condition]:
         return []
     name = context.restoring["metadata"]["name"]
     message = f"Restore {name} is restoring this cluster's data: do not use the cluster until it is complete."
-    return [Condition("Restoring", "True", "RestoreInProgress", message)]
+    return [Condition(ConditionType.RESTORING, "True", "RestoreInProgress", message)]
 
 
 def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
-    complete = _newest(context, Phase.COMPLETE)
-    failed = _newest(context, Phase.FAILED)
-    status = status_of(complete)
+    complete = _newest(context.own, Phase.COMPLETE)
+    failed = _newest(context.own, Phase.FAILED)
+    status = complete.status if complete else {}
     location = cluster_store_location(context, None)
-    success = status_time(complete, "finishedAt")
-    failure = status_time(failed, "finishedAt")
+    success = complete.finished_at if complete else None
+    failure = failed.finished_at if failed else None
     fields = {
-        "lastBackup": complete["metadata"]["name"] if complete else None,
+        "lastBackup": complete.name if complete else None,
         "lastBackupName": status.get("backupName"),
         "coveredUntil": rfc3339(objectives.objective_facts(context).covered_until),
         "lastSuccessAt": rfc3339(success),
@@ -277,20 +286,19 @@ def _last_passed_drill(context: BackupContext) -> str | None:
     return max((drill["finishedAt"] for drill in drills if drill["result"] == "Passed"), default=None)
 
 
-def _newest(context: BackupContext, phase: Phase, *, suspect: bool = False) -> Object | None:
+def _newest(backups: Iterable[BackupRecord], phase: Phase, *, suspect: bool = False) -> BackupRecord | None:
     """Return the Backup in this phase that finished last.
 
     Backups that were recreated without their status are ignored, because they do not reflect the health of backups.
     """
-    ended = [
+    return newest_backup(
         b
-        for b in context.own
-        if status_of(b).get("phase") == phase
-        and status_time(b, "finishedAt")
-        and (backup_defect(b) is not None) == suspect
-        and run_once.detect_recreation(b) is None
-    ]
-    return max(ended, key=lambda b: (str(status_time(b, "finishedAt")), b["metadata"]["name"]), default=None)
+        for b in backups
+        if b.phase == phase
+        and b.finished_at
+        and (b.defect is not None) == suspect
+        and run_once.detect_recreation(b.resource) is None
+    )
 
 
 def _last_due_times(context: BackupContext) -> tuple[dict[str, datetime | None], dict[str, str]]:
@@ -324,10 +332,8 @@ def _succeeded(schedule: Object, context: BackupContext) -> datetime | None:
     location = cluster_store_location(context, schedule["spec"].get("store"))
     store = location.store.name if location is not None else None
     times = [status_time(schedule, "lastSuccess")]
-    for backup in context.backups:
-        made_by = labels_of(backup).get(SCHEDULE_LABEL)
-        into = (status_of(backup).get("store") or {}).get("name")
-        by_hand = made_by is None and (backup["spec"].get("method") or "logical") == method and into == store
-        if (by_hand or made_by == name) and is_good_backup(backup):
-            times.append(status_time(backup, "finishedAt"))
+    for backup in context.records:
+        by_hand = not backup.schedule and (backup.method, backup.store) == (method, store)
+        if (by_hand or backup.schedule == name) and backup.is_good:
+            times.append(backup.finished_at)
     return newest(times)

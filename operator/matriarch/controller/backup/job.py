@@ -13,13 +13,16 @@ from matriarch.controller.jobs.template import job_template
 from matriarch.decide.backup.backup_source import BackupSource
 from matriarch.decide.backup.chain import MAX_INCREMENTS
 from matriarch.decide.backup.memory import backup_memory
-from matriarch.decide.backup.outcome import needs_full_backup
+from matriarch.decide.backup.record import (
+    SCHEDULE_LABEL,
+    needs_full_backup,
+)
 from matriarch.decide.objects import annotations_of
 from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
 from matriarch.postgres.server_spec import Prefer, ServerSpec
 from matriarch.resources import names
-from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, RESTORE, SCHEDULE_LABEL, SCHEDULED_FOR
+from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, RESTORE, SCHEDULED_FOR
 from matriarch.resources.jobs.job import PGDATA, JobTemplate, logical_memory
 
 

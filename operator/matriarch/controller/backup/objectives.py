@@ -11,10 +11,11 @@ from matriarch.api.cluster.objectives import seconds
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext, shipped_until, stores_with_losses
 from matriarch.controller.schedule.drill_status import latest
+from matriarch.decide.backup.encryption import has_only_key
 from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives, exposure
-from matriarch.decide.backup.outcome import is_good_backup, is_unrestorable
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.objects import parse_time, rfc3339, status_of, status_time, without_none
+from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.restore import wal_gaps
 from matriarch.kube.client import Object
 
@@ -46,7 +47,7 @@ def evaluate_objectives(context: BackupContext, facts: ObjectiveFacts | None = N
     if rto is not None:
         gauges["matriarch_objective_rto_seconds"] = float(rto)
     return ObjectivesStatus(
-        (Condition("ObjectivesMet", compliance.status, compliance.reason, compliance.message),),
+        (Condition(ConditionType.OBJECTIVES_MET, compliance.status, compliance.reason, compliance.message),),
         _status(compliance, rpo, rto),
         gauges,
     )
@@ -87,22 +88,18 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
         archive_works=conditions.get("ArchivingWal") == "True" and not has_gap,
         archive_waits=(archive.oldest_pending_seconds or 0) if archive else 0,
         drills=tuple(drill for drill in drills if drill is not None),
-        has_unrestorable=any(map(is_unrestorable, context.own)),
+        has_unrestorable=any(backup.is_unrestorable for backup in context.own),
         lost=min(lost_stores, default=None),
         schedule=_first_name(context.schedules),
         drill_schedule=_first_name(schedules_with_drills),
         shipped_until=shipped_until(context),
+        has_only_key=has_only_key(context.cluster_object),
     )
 
 
 def _start_of_newest_backup(context: BackupContext, lost_stores: set[str]) -> datetime | None:
-    starts = []
-    for backup in filter(is_good_backup, context.own):
-        store = backup["status"].get("store") or {}
-        started = status_time(backup, "startedAt")
-        if started is not None and store.get("name") not in lost_stores:
-            starts.append(started)
-    return max(starts, default=None)
+    usable = [backup for backup in context.own if backup.is_good and backup.store not in lost_stores]
+    return max((backup.started_at for backup in usable if backup.started_at), default=None)
 
 
 def _has_base_backup(context: BackupContext, lost_stores: set[str]) -> bool:

@@ -37,6 +37,7 @@ from matriarch.controller.topology import backups as topology_backups
 from matriarch.controller.writes import apply_status, record_backup_start
 from matriarch.decide.backup.backup_source import BackupSource
 from matriarch.decide.backup.plan import BackupFacts, BackupPlan, ClusterFacts, plan_backup, refused
+from matriarch.decide.backup.record import SCHEDULE_LABEL
 from matriarch.decide.backup.schedule import FIRST_BACKUP_POLL
 from matriarch.decide.jobs import JobDependency, Phase
 from matriarch.decide.objects import annotations_of, labels_of, parse_time, rfc3339, status_of
@@ -46,7 +47,7 @@ from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, WebhookUnavailable
 from matriarch.repository.names import BackupName, new_id
-from matriarch.resources.backup import MIGRATION, RESTORE, SCHEDULE_LABEL
+from matriarch.resources.backup import MIGRATION, RESTORE
 from matriarch.resources.jobs.job import job_name
 
 
@@ -101,7 +102,7 @@ async def _reconcile_one(backup: Object, context: BackupContext, env: Env) -> fl
     needs: tuple[JobDependency, ...] = ()
     if location is not None and not begun_already:
         needs = await backup_store.needs(env.kube, context.namespace, location)
-        needs = encryption_key.report_lost_key(needs, location, context.name, context.backups)
+        needs = encryption_key.explain_missing_key(needs, location, context.namespace, context.backups)
     jobs_created = int(status.get("attempt") or 0)
     name = job_name(context.name, "backup", metadata["uid"], jobs_created)
     job_status = ABSENT

@@ -15,19 +15,18 @@ from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.backup.store import StoreLocation, can_decrypt, read_key
 from matriarch.controller.env import Env
 from matriarch.decide.backup import unreadable
-from matriarch.decide.backup.outcome import (
-    UNRESTORABLE,
+from matriarch.decide.backup.outcome import UNRESTORABLE
+from matriarch.decide.backup.record import (
+    BackupRecord,
     backup_chain,
-    blames_backup,
-    can_attempt_restore,
-    is_unrestorable,
+    parse_backups,
 )
 from matriarch.jobs.result import MAX_DEFECTS, Result
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 from matriarch.resources.store_secrets import KEY
 
-_FROM_STORE = "The store check found a defect"
+_FROM_STORE = "The store check found a defect"  # Backups store it, so the text must not change.
 
 
 async def record_attempt(env: Env, namespace: str, file: str | None, report: Result | None, attempt: str) -> None:
@@ -38,33 +37,33 @@ async def record_attempt(env: Env, namespace: str, file: str | None, report: Res
     if report is None or not file:
         return
     restored = report.ok and report.task in ("drill", "restore", "recover")
-    if not restored and (report.ok or not blames_backup(report.reason, report.message)):
+    if not restored and not report.shows_bad_backup():
         return
-    backups = await env.kube.list("Backup", namespace)
-    for tried in (b for b in backups if (b.get("status") or {}).get("backupName") == file):
+    backups = parse_backups(await env.kube.list("Backup", namespace))
+    for tried in (b for b in backups if b.file == file):
         if restored:
-            await _annotate(env, filter(is_unrestorable, backup_chain(tried, backups)), None)
+            await _annotate(env, (b for b in backup_chain(tried, backups) if b.is_unrestorable), None)
         else:
-            message = f"{attempt} could not restore {tried['metadata']['name']} ({report.reason}): {report.message}"
-            affected = [b for b in backups if not is_unrestorable(b) and tried in backup_chain(b, backups)]
+            message = f"{attempt} could not restore {tried.name} ({report.reason}): {report.message}"
+            affected = [b for b in backups if not b.is_unrestorable and tried in backup_chain(b, backups)]
             await _annotate(env, affected, message[:MAX_STATUS_TEXT])
 
 
-async def record_inspection(env: Env, backups: Iterable[Object], report: Result | None) -> None:
+async def record_inspection(env: Env, backups: Iterable[BackupRecord], report: Result | None) -> None:
     """Apply a maintenance Job's findings to the Backups in its store. It clears only the marks that it has set."""
     if report is None or report.tend is None or (defects := report.tend.defects) is None:
         return
     is_complete = len(defects) < MAX_DEFECTS and not report.tend.lost
     for backup in backups:
-        mark = (backup["metadata"].get("annotations") or {}).get(UNRESTORABLE)
-        if (kind := defects.get(backup["status"].get("id"))) and mark is None:
+        mark = backup.failure_mark
+        if (kind := defects.get(backup.id)) and mark is None:
             await _annotate(env, [backup], f"{_FROM_STORE} ({kind}). `matriarch backups --store` describes it.")
         elif not kind and is_complete and (mark or "").startswith(_FROM_STORE):
             await _annotate(env, [backup], None)
 
 
 async def record_missing_keys(
-    env: Env, namespace: str, location: StoreLocation, backups: Sequence[Object], report: Result | None
+    env: Env, namespace: str, location: StoreLocation, backups: Sequence[BackupRecord], report: Result | None
 ) -> None:
     """Mark the Backups that a maintenance Job could not decrypt, and clear the mark of those that it could."""
     if report is None or report.tend is None or location.key is None:
@@ -73,45 +72,47 @@ async def record_missing_keys(
     if unopened and not await can_decrypt(env.kube, namespace, location):
         return  # Restores from a write-only store use a private key that the cluster never has.
     for backup in backups:
-        lacks_key = backup["metadata"]["name"] in unopened and not await _has_earlier_key(env, backup, location)
+        lacks_key = backup.name in unopened and not await _has_earlier_key(env, backup, location)
         await _set_unreadable(env, backup, lacks_key=lacks_key)
 
 
-async def record_unreadable_parts(env: Env, namespace: str, backups: Iterable[Object], *, needs_all: bool) -> None:
+async def record_unreadable_parts(
+    env: Env, namespace: str, backups: Iterable[BackupRecord], *, needs_all: bool
+) -> None:
     """Mark a parent's Backups whose parts cannot be decrypted. Only its members have store checks."""
     unreadable_parts = await env.kube.list("Backup", namespace, keep=_name_if_unreadable)
     names = {part["metadata"]["name"] for part in unreadable_parts}
-    for backup in filter(can_attempt_restore, backups):
-        parts = [entry["backup"] in names for entry in backup["status"].get("members") or ()]
+    for backup in (b for b in backups if b.can_attempt_restore):
+        parts = [entry["backup"] in names for entry in backup.status.get("members") or ()]
         lacks_key = any(parts) and (needs_all or all(parts))
         await _set_unreadable(env, backup, lacks_key=lacks_key)
 
 
 def _name_if_unreadable(backup: Object) -> Object | None:
-    return {"metadata": {"name": backup["metadata"]["name"]}} if unreadable.is_unreadable(backup) else None
+    record = BackupRecord.parse(backup)
+    return {"metadata": {"name": record.name}} if unreadable.is_unreadable(record) else None
 
 
-async def _set_unreadable(env: Env, backup: Object, *, lacks_key: bool) -> None:
-    if lacks_key and not is_unrestorable(backup):
+async def _set_unreadable(env: Env, backup: BackupRecord, *, lacks_key: bool) -> None:
+    if lacks_key and not backup.is_unrestorable:
         await _annotate(env, [backup], unreadable.MARK)
     elif not lacks_key and unreadable.is_unreadable(backup):
         await _annotate(env, [backup], None)
 
 
-async def _has_earlier_key(env: Env, backup: Object, location: StoreLocation) -> bool:
+async def _has_earlier_key(env: Env, backup: BackupRecord, location: StoreLocation) -> bool:
     """Return whether a Restore of this Backup would get a key other than the store's, which the Job has tried."""
     assert location.key is not None
-    own = Backup.model_validate(backup).status.key_secret
+    own = Backup.model_validate(backup.resource).status.key_secret
     if own is None or (own.name, own.key or KEY) == (location.key.name, location.key.key or KEY):
         return False
-    secret = await env.kube.get("Secret", backup["metadata"]["namespace"], own.name)
+    secret = await env.kube.get("Secret", backup.resource["metadata"]["namespace"], own.name)
     return read_key(secret, own.key) is not None
 
 
-async def _annotate(env: Env, backups: Iterable[Object], value: str | None) -> None:
+async def _annotate(env: Env, backups: Iterable[BackupRecord], value: str | None) -> None:
     for backup in backups:
-        namespace = backup["metadata"]["namespace"]
-        name = backup["metadata"]["name"]
+        namespace = backup.resource["metadata"]["namespace"]
         with contextlib.suppress(NotFound):
-            await env.kube.patch("Backup", namespace, name, {"metadata": {"annotations": {UNRESTORABLE: value}}})
-        env.enqueue(OF_CLUSTER, namespace, backup["spec"]["cluster"])
+            await env.kube.patch("Backup", namespace, backup.name, {"metadata": {"annotations": {UNRESTORABLE: value}}})
+        env.enqueue(OF_CLUSTER, namespace, backup.cluster)

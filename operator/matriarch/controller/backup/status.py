@@ -9,6 +9,7 @@ from typing import Any
 from matriarch.api.backup.spec import MAX_WARNING_LENGTH, MAX_WARNINGS, BackupStatus
 from matriarch.common.text_limits import MAX_CONDITION_MESSAGE
 from matriarch.decide.backup.plan import BackupPlan
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import rfc3339, status_of, without_none
@@ -30,11 +31,11 @@ def one_shot_status(resource: Object, phase: Phase, verdict: Verdict, now: datet
     desired = readiness_conditions(verdict)
     ending: Object = {"finishedAt": rfc3339(now)} if phase.over else {}
     if phase is Phase.COMPLETE:
-        desired.append(Condition("Complete", "True", verdict.reason, verdict.message))
+        desired.append(Condition(ConditionType.COMPLETE, "True", verdict.reason, verdict.message))
         if verdict.reason == "Suspect":
-            desired.append(Condition("Suspect", "True", "PageChecksums", verdict.message))
+            desired.append(Condition(ConditionType.SUSPECT, "True", "PageChecksums", verdict.message))
     elif phase is Phase.FAILED:
-        desired.append(Condition("Failed", "True", verdict.reason, verdict.message))
+        desired.append(Condition(ConditionType.FAILED, "True", verdict.reason, verdict.message))
         ending["error"] = {"reason": verdict.reason, "message": verdict.message[:MAX_CONDITION_MESSAGE]}
     return common_status(resource, phase, [*desired, *more], now) | ending
 

@@ -15,6 +15,7 @@ from matriarch.api.backup.stores import BackupStore, EncryptionKeyRef, LocalStor
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.store_kinds import BUCKET_KINDS, LOCAL_PATH
+from matriarch.decide.backup.encryption import volume_key_problem
 from matriarch.decide.backup.store_access import choose_store
 from matriarch.decide.jobs import JobDependency, check_dependencies
 from matriarch.decide.objects import labels_of, without_none
@@ -233,6 +234,8 @@ async def needs(
         secret = await kube.get("Secret", namespace, place.key.name)
         entry = place.key.key or KEY
         need = _secret(place.key.name, "the backup encryption key", (entry,), secret)
+        if secret is not None and place.store.local is None:
+            need = replace(need, problem=volume_key_problem(secret))
         dependencies.append(_with_key_problem(need, entry, secret))
     return tuple(dependencies)
 

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from matriarch.controller.backup import encryption_key
-from matriarch.controller.backup.context import BackupContext, cluster_store_location, ensure_key
-from matriarch.controller.backup.store import StoreLocation, read_key
+from matriarch.controller.backup.context import BackupContext, cluster_store_location, ensure_key, store_locations
+from matriarch.controller.backup.store import read_key
 from matriarch.controller.env import Env
 from matriarch.decide.backup import encryption
-from matriarch.decide.backup.encryption import StoreKey, encryption_conditions
+from matriarch.decide.backup.encryption import StoreKey, check_bucket_key, encryption_conditions
 from matriarch.decide.conditions import Condition
-from matriarch.kube.client import Object
+from matriarch.decide.verdict import Verdict
 from matriarch.repository.crypto.keys import key_warning
 
 
@@ -23,40 +23,42 @@ class Keys:
     ids: Mapping[str, str]
     """The id of the key for new backups, by store name. Omits stores that are unencrypted or whose key is missing."""
     conditions: tuple[Condition, ...]
+    obstacle: Verdict | None
+    """Why a bucket cannot get its first backup."""
 
 
 async def read_store_keys(env: Env, context: BackupContext) -> Keys:
     """Return the key ids of the cluster's stores and the related conditions.
 
-    The operator's key is generated as soon as any store refers to it, so that the user can save a copy before the first
-    backup.
+    The key of a volume is generated first, so that the user can save a copy before the first backup.
     """
-    candidates = (cluster_store_location(context, store.name) for store in context.stores)
-    locations = [location for location in candidates if location is not None]
-    secrets: dict[str, Object | None] = {}
-    for location in locations:
-        if location.key is not None and location.key.name not in secrets:
-            await ensure_key(env, context, location)
-            secrets[location.key.name] = await env.kube.get("Secret", context.namespace, location.key.name)
-
+    await ensure_key(env, context)
     ids = {}
-    for location in locations:
-        if location.key is None:
+    store_keys = []
+    obstacle = None
+    for location in store_locations(context):
+        store = location.store
+        if (ref := location.key) is None:
+            store_keys.append(StoreKey(store.name, None))
             continue
-        if fingerprint := encryption_key.fingerprint(secrets[location.key.name], location.key.key):
-            ids[location.store.name] = fingerprint
+        secret = await env.kube.get("Secret", context.namespace, ref.name)
+        if fingerprint := encryption_key.fingerprint(secret, ref.key):
+            ids[store.name] = fingerprint
 
-    store_keys = [_store_key(location, secrets) for location in locations]
-    generated_name = encryption_key.generated_secret_name(context.name)
-    is_saved = encryption_key.is_marked_saved(secrets.get(generated_name))
-    return Keys(ids, tuple(encryption_conditions(store_keys, made=generated_name, saved=is_saved)))
+        waits = None
+        # The loss of a key that is in use is reported by `missing_key_condition`.
+        is_lost = secret is None and encryption_key.find_dependent_backup(ref.name, context.backups) is not None
+        if store.local is None and not is_lost:
+            waits = check_bucket_key(
+                secret, name=ref.name, entry=ref.key, namespace=context.namespace, cluster=context.name
+            )
+        obstacle = obstacle or waits
 
-
-def _store_key(location: StoreLocation, secrets: Mapping[str, Object | None]) -> StoreKey:
-    if location.key is None:
-        return StoreKey(location.store.name, None)
-    key = read_key(secrets[location.key.name], location.key.key)
-    return StoreKey(location.store.name, location.key.name, key_warning(key) if key is not None else None)
+        key = read_key(secret, ref.key)
+        saved = None if waits else await encryption_key.is_saved(env.kube, secret)
+        warning = key_warning(key) if key is not None else None
+        store_keys.append(StoreKey(store.name, ref.name, warning, is_bucket=store.local is None, saved=saved))
+    return Keys(ids, tuple(encryption_conditions(store_keys)), obstacle)
 
 
 async def missing_key_condition(

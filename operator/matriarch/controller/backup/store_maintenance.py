@@ -15,6 +15,7 @@ from typing import Any
 
 from matriarch.api.backup.spec import Backup
 from matriarch.api.backup.stores import BackupStore
+from matriarch.api.cluster.defaults import shipping_settings
 from matriarch.api.cluster.status import StoreStatus
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store as backup_store
@@ -38,7 +39,7 @@ from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import parse_time, rfc3339, status_of
 from matriarch.jobs import spec as job_spec
-from matriarch.jobs.litestream import DEFAULT_RECOVERY_WINDOW_DAYS
+from matriarch.jobs.shipping_spec import DEFAULT_RECOVERY_WINDOW_DAYS
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
 
@@ -95,7 +96,7 @@ async def _maintain_store(
             env, context.namespace, _name(context, store.name, entry["run"]), _uid(context), context.now
         )
         names = {backup.metadata.name for backup in backups}
-        resources = [b for b in context.backups if b["metadata"]["name"] in names]
+        resources = [b for b in context.records if b.name in names]
         await record_inspection(env, resources, job_status.report)
         await record_missing_keys(env, context.namespace, location, resources, job_status.report)
         await clean_up(env, job_status)
@@ -260,7 +261,7 @@ def window_of(context: BackupContext, location: StoreLocation) -> int | None:
 
     When the archive moves, the data needed for recovery targets within the window stays in the old location.
     """
-    settings = context.cluster.spec.backup if context.cluster is not None else None
+    settings = shipping_settings(context.cluster) if context.cluster is not None else None
     if settings is not None and settings.shipping is not None and is_pages_location(context, location):
         return settings.shipping.recovery_window_days or DEFAULT_RECOVERY_WINDOW_DAYS
     desired = context.archive

@@ -16,6 +16,7 @@ from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.schedule.cron import kept_days
 from matriarch.decide.backup.retention import MIN_DAYS
 from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict, shows_no_access
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import parse_time, rfc3339, without_none
 from matriarch.decide.restore import wal_gaps
@@ -153,7 +154,7 @@ def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Con
                 holder=_explain_oldest_backup(context, wal),
             )
         )
-        store_conditions.append(Condition("WalExpiry", status, reason, message[:MAX_CONDITION_MESSAGE]))
+        store_conditions.append(Condition(ConditionType.WAL_EXPIRY, status, reason, message[:MAX_CONDITION_MESSAGE]))
         if (gap := archive_bases.reported_gap(context)) is not None:
             store_conditions.append(wal_gaps.condition([gap]))
         elif (gaps := _archive_gaps(wal)) is not None:
@@ -212,11 +213,13 @@ def _intact_condition(cluster: str, stores: list[dict[str, Any]]) -> Condition:
                 "docs/runbooks/MatriarchBackupStoreLost.md. To acknowledge the loss after investigating: "
                 f"kubectl annotate dbc {cluster} --overwrite {ACCEPT}={entry['name']}@{entry['lostSince']}"
             )
-            return Condition("StoreIntact", "False", "BackupsLost", message[:MAX_CONDITION_MESSAGE])
+            return Condition(ConditionType.STORE_INTACT, "False", "BackupsLost", message[:MAX_CONDITION_MESSAGE])
     for entry in stores:
         if entry.get("failures"):
             message = f"Store {entry['name']} could not be checked: {entry.get('error', '')}"
-            return Condition("StoreIntact", "Unknown", "NotChecked", message[:MAX_CONDITION_MESSAGE])
+            return Condition(ConditionType.STORE_INTACT, "Unknown", "NotChecked", message[:MAX_CONDITION_MESSAGE])
     if not all(entry.get("lookedAt") for entry in stores):
-        return Condition("StoreIntact", "Unknown", "FirstLook", "The stores are being checked for the first time.")
-    return Condition("StoreIntact", "True", "Intact", "No store has lost a backup or WAL.")
+        return Condition(
+            ConditionType.STORE_INTACT, "Unknown", "FirstLook", "The stores are being checked for the first time."
+        )
+    return Condition(ConditionType.STORE_INTACT, "True", "Intact", "No store has lost a backup or WAL.")

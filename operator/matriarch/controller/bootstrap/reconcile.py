@@ -1,4 +1,6 @@
-"""Carry out `spec.bootstrap.fromStore`, as a part of the cluster's reconcile.
+"""Decide where the data of a new PostgreSQL cluster comes from, as a part of its reconcile.
+
+A cluster that a logical Restore created only waits for it. Any other carries out `spec.bootstrap.fromStore`:
 
 - Searching: the cluster has only the ServiceAccount of its Jobs. They search the stores, and a Restore checks the
   chosen backup. Every problem in this phase can be corrected in place.
@@ -14,9 +16,8 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 
-from matriarch.api.cluster.bootstrap import BootstrapStatus
-from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.api.restore import Restore, RestoreStatus
+from matriarch.api.cluster.bootstrap import BootstrapStatus, ClusterBootstrap
+from matriarch.api.restore import Restore
 from matriarch.controller.backup.base_backup import backup_manifest
 from matriarch.controller.backup.context import (
     OF_CLUSTER,
@@ -28,31 +29,29 @@ from matriarch.controller.backup.context import (
 )
 from matriarch.controller.backup.store import restore_source
 from matriarch.controller.bootstrap import search
-from matriarch.controller.bootstrap.state import BOOTSTRAP_OF, BootstrapPhase, is_requested
-from matriarch.controller.bootstrap.status import refresh_conditions, write_status
+from matriarch.controller.bootstrap.initial_restore import follow_restore, note_creating_restore
+from matriarch.controller.bootstrap.state import BOOTSTRAP_OF, BootstrapPhase, child_name, is_requested
+from matriarch.controller.bootstrap.status import forget_search, refresh_conditions, write_status
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
-from matriarch.controller.restore.status import describe_end
-from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
 from matriarch.decide.cluster.actions import Apply, CreateLease, Plan
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
-from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import child_metadata
-from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.restore.predecessor import BootstrapRequest, Choice, choose
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names
+from matriarch.resources.members import PARENT_LABEL
 
-_UID_DIGITS = 10  # enough to keep generated names apart
 POLL = 2.0
-STALLED_POLL = 10.0
 READY_WAITS = timedelta(minutes=5)
 """How long `Ready` waits for the first backup. A large one must not hold up the applications that wait for `Ready`."""
-_PREPARING = Verdict.working("SearchingStore", "Preparing to search the stores for earlier backups.")
 
 
 async def advance_bootstrap(view: ClusterView, plan: Plan, env: Env) -> Plan:
@@ -60,7 +59,7 @@ async def advance_bootstrap(view: ClusterView, plan: Plan, env: Env) -> Plan:
     cluster = view.blueprint.cluster
     status = cluster.status.bootstrap
     if status is not None and status.phase == BootstrapPhase.RESTORING:
-        return await _await_restore(view, plan, status, env)
+        return await _await_restore(view, plan, env)
     if status is not None and status.phase == BootstrapPhase.BACKING_UP:
         return await _await_backup(view, plan, status, env)
     if status is not None and status.phase != BootstrapPhase.SEARCHING:
@@ -68,20 +67,26 @@ async def advance_bootstrap(view: ClusterView, plan: Plan, env: Env) -> Plan:
         return plan
     if (interrupted := _interrupted(view)) is not None:
         return _hold(view, plan, interrupted)
-    if not is_requested(cluster) or view.facts.desired.restore:
+    is_new = any(isinstance(action, CreateLease) for action in plan.actions)
+    # A parent keeps clients away from its members, and a physical Restore keeps the instances from starting.
+    is_guarded = PARENT_LABEL in cluster.metadata.labels or view.facts.desired.restore
+    if is_new and not is_guarded and (waiting := await note_creating_restore(view.resource, cluster, env)):
+        return _hold(view, plan, waiting)
+    if not is_requested(cluster):
+        await forget_search(env, view.resource)
         return plan
     if _is_unused(view) and view.lease_object is not None:
         await env.kube.delete("Lease", view.blueprint.namespace, cluster.name, uid=view.lease_object["metadata"]["uid"])
-        return _hold(view, plan, _PREPARING)
-    if not any(isinstance(action, CreateLease) for action in plan.actions):
+        return _hold(view, plan, search.PREPARING)
+    if not is_new:
         return plan  # the cluster has data, or cannot be created at all
     if status is None:
         await write_status(env, view.resource, status := BootstrapStatus(phase=BootstrapPhase.SEARCHING))
     if Ref("ServiceAccount", names.backup_account(cluster.name)) not in view.existing:
-        return _hold(view, plan, _PREPARING)  # the store may grant access to this account
+        return _hold(view, plan, search.PREPARING)  # the store may grant access to this account
     context = await gather(view.blueprint.namespace, cluster.name, env)
     if context.cluster is None or context.cluster.metadata.uid != cluster.metadata.uid:
-        return _hold(view, plan, _PREPARING)
+        return _hold(view, plan, search.PREPARING)
     restore = await _read_restore(view, env)
     verdict = await (_search(view, context, env) if restore is None else _await_check(view, restore, status, env))
     return _hold(view, plan, verdict)
@@ -92,7 +97,8 @@ def _hold(view: ClusterView, plan: Plan, verdict: Verdict) -> Plan:
     account = names.backup_account(view.blueprint.name)
     allowed = [Apply(Ref(kind, account)) for kind in ("ServiceAccount", "Role", "RoleBinding")]
     actions = tuple(action for action in plan.actions if action in allowed)
-    return Plan(actions, verdict, view.facts.memory, STALLED_POLL if verdict.readiness is Readiness.STALLED else POLL)
+    requeue = search.STALLED_POLL if verdict.readiness is Readiness.STALLED else POLL
+    return Plan(actions, verdict, view.facts.memory, requeue)
 
 
 def _is_unused(view: ClusterView) -> bool:
@@ -121,8 +127,7 @@ async def _read_restore(view: ClusterView, env: Env) -> Restore | None:
 
 async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdict:
     cluster = view.blueprint.cluster
-    spec = view.blueprint.cluster.spec.bootstrap
-    assert spec is not None
+    spec = cluster.spec.bootstrap or ClusterBootstrap()
     request = BootstrapRequest(
         required=spec.from_store == "Required",
         folder=spec.from_folder,
@@ -132,20 +137,9 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
     searched = await search.run_jobs(env, context, "search")
     choice = searched.obstacle or choose(searched.results, request)
     if isinstance(choice, Verdict):
-        stalled = next((c for c in cluster.status.conditions if c.type == "Stalled"), None)
-        if choice.readiness is Readiness.STALLED:
-            await search.repeat_old_searches(env, context)
-            if stalled is None or stalled.reason != choice.reason:
-                await env.recorder.record(view.resource, choice.reason, choice.message, kind="Warning")
-        elif searched.running and stalled is not None and stalled.observed_generation == cluster.metadata.generation:
-            return Verdict.stalled(stalled.reason, stalled.message or "")  # until the new search has ended
-        return choice
+        return await search.report_obstacle(env, context, "search", searched, choice)
     if choice is None:
-        message = "No store has an earlier cluster of this name, so this one starts empty."
-        await write_status(env, view.resource, BootstrapStatus(phase=BootstrapPhase.EMPTY, message=message))
-        await env.recorder.record(view.resource, "NoPredecessor", message, kind="Normal")
-        await search.delete_jobs(env, context, "search")
-        return Verdict.working("Creating", message)
+        return await search.start_empty(env, context, "search")
     message = f"The data comes from {choice.candidate.folder} in store {choice.store}. {choice.warning}".strip()
     status = BootstrapStatus(
         phase=BootstrapPhase.SEARCHING,
@@ -164,11 +158,6 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
     await env.recorder.record(view.resource, "Restoring", message, kind="Warning" if choice.warning else "Normal")
     await search.delete_jobs(env, context, "search")
     return Verdict.working("Restoring", message)
-
-
-def child_name(cluster: DatabaseCluster) -> str:
-    """Return the name of both the Restore and the Backup."""
-    return f"{cluster.name}-bootstrap-{cluster.metadata.uid.replace('-', '')[:_UID_DIGITS]}"
 
 
 def restore_manifest(context: BackupContext, choice: Choice) -> Object:
@@ -203,38 +192,13 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
     return Verdict.working("Restoring", f"Restore {name} is checking the backup. {status.message}")
 
 
-async def _await_restore(view: ClusterView, plan: Plan, status: BootstrapStatus, env: Env) -> Plan:
-    restore = await _read_restore(view, env)
+async def _await_restore(view: ClusterView, plan: Plan, env: Env) -> Plan:
     lease = view.facts.lease
-    if restore is not None and restore.metadata.uid != status.restore_uid:
-        restore = None
-    ended = restore is None or restore.status.phase in (Phase.COMPLETE, Phase.FAILED)
-    if status.method == "physical":
-        has_data = lease is not None and not lease.held
-    else:
-        has_data = restore is not None and restore.status.phase == Phase.COMPLETE
-    if ended and not has_data:
-        error = restore.status.error if restore is not None else None
-        message = (
-            "The cluster has no data and refuses clients. To try again, delete this DatabaseCluster and apply it "
-            f"again. Restore {status.restore} {f'failed: {error.message}' if error else 'was deleted.'}"
-        )
-        return replace(plan, verdict=Verdict.stalled("RestoreFailed", message))
-    if ended:
-        await write_status(env, view.resource, status := _with_result(status, restore))
-        if status.not_restored:
-            await env.recorder.record(view.resource, later_writes.CONDITION, status.message or "", kind="Warning")
-        env.enqueue("DatabaseCluster", view.blueprint.namespace, view.blueprint.name)
-    return _not_ready(plan, "Restoring", f"Waiting for Restore {status.restore}.")
-
-
-def _with_result(status: BootstrapStatus, restore: Restore | None) -> BootstrapStatus:
-    """Add what the Restore reached. The search knows only when the folder was last written to."""
-    result = restore.status if restore is not None else RestoreStatus()
-    missing = " ".join(filter(None, (status.not_restored, result.not_restored)))
-    message = f"The data comes from {status.folder} in store {status.store}. {describe_end(result)} {missing}".strip()
-    change = {"phase": BootstrapPhase.BACKING_UP, "message": message, "not_restored": missing or None}
-    return status.model_copy(update=change)
+    is_filled = lease is not None and not lease.held
+    verdict = await follow_restore(view.resource, view.blueprint.cluster, env, volume_filled=is_filled)
+    if verdict.readiness is Readiness.STALLED:
+        return replace(plan, verdict=verdict)
+    return _not_ready(plan, verdict.reason, verdict.message)
 
 
 async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, env: Env) -> Plan:
@@ -256,7 +220,7 @@ async def _await_backup(view: ClusterView, plan: Plan, status: BootstrapStatus, 
             return waiting
     elif not is_finished(backup) and context.now - creation_time(backup) < READY_WAITS:
         return waiting
-    elif not is_good_backup(backup):
+    elif not BackupRecord.parse(backup).is_good:
         warning = f"Backup {name} has not succeeded. New writes cannot be restored until there is a backup."
     await write_status(env, view.resource, status.model_copy(update={"phase": BootstrapPhase.RESTORED}))
     message = f"{status.message} {warning}".strip()

@@ -7,14 +7,17 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Literal
 
+from matriarch.api.cluster.bootstrap import BootstrapStatus
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext, cluster_store_location
-from matriarch.controller.backup.encryption_key import generated_secret_name
 from matriarch.controller.backup.store import StoreLocation
+from matriarch.controller.bootstrap.state import BootstrapPhase
+from matriarch.controller.bootstrap.status import write_status
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.jobs.template import image, job_template
+from matriarch.decide.backup.encryption import default_secret_name
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.restore.predecessor import SearchResult
@@ -28,6 +31,9 @@ from matriarch.resources.jobs.job import job_name
 Action = Literal["list", "search", "record"]
 REPEAT_AFTER = timedelta(minutes=1)
 """How long a result that stops the cluster is kept before the store is searched again."""
+STALLED_POLL = 10.0
+PREPARING = Verdict.working("SearchingStore", "Preparing to search the stores for earlier backups.")
+_TO_START_EMPTY = "To start with an empty database instead, set spec.bootstrap.fromStore to Never until it runs."
 _PURPOSES = {"list": "survey", "search": "locate", "record": "record"}
 
 
@@ -66,9 +72,40 @@ async def delete_jobs(env: Env, context: BackupContext, action: Action) -> None:
         await _delete(env, job)
 
 
-async def repeat_old_searches(env: Env, context: BackupContext) -> None:
+async def start_empty(env: Env, context: BackupContext, action: Action) -> Verdict:
+    """End a search that found no predecessor."""
+    assert context.cluster_object is not None
+    message = "No store has an earlier cluster of this name, so this one starts empty."
+    await write_status(env, context.cluster_object, BootstrapStatus(phase=BootstrapPhase.EMPTY, message=message))
+    await env.recorder.record(context.cluster_object, "NoPredecessor", message, kind="Normal")
+    await delete_jobs(env, context, action)
+    return Verdict.working("Creating", message)
+
+
+async def report_obstacle(
+    env: Env, context: BackupContext, action: Action, search: Search, obstacle: Verdict
+) -> Verdict:
+    """Return the cluster's verdict while it cannot start. A search that stalled it is repeated."""
+    cluster = context.cluster
+    assert cluster is not None
+    assert context.cluster_object is not None
+    # A cluster may also have stalled before its search, as for a missing key.
+    by_search = (c for c in cluster.status.conditions if c.type == "Stalled" and _TO_START_EMPTY in (c.message or ""))
+    stalled = next(by_search, None)
+    if obstacle.readiness is not Readiness.STALLED:
+        if search.running and stalled is not None and stalled.observed_generation == cluster.metadata.generation:
+            return Verdict.stalled(stalled.reason, stalled.message or "")  # until the new search has ended
+        return obstacle
+    obstacle = replace(obstacle, message=f"{obstacle.message} {_TO_START_EMPTY}")
+    await _repeat_old_searches(env, context, action)
+    if stalled is None or stalled.reason != obstacle.reason:
+        await env.recorder.record(context.cluster_object, obstacle.reason, obstacle.message, kind="Warning")
+    return obstacle
+
+
+async def _repeat_old_searches(env: Env, context: BackupContext, action: Action) -> None:
     """Delete the search Jobs that ended a while ago, so that a repaired store is noticed."""
-    for job in await _jobs(env, context, "search"):
+    for job in await _jobs(env, context, action):
         for condition in status_of(job).get("conditions") or ():
             ended = parse_time(condition.get("lastTransitionTime"))
             if condition["type"] in ("Complete", "Failed") and ended and context.now - ended > REPEAT_AFTER:
@@ -81,7 +118,7 @@ async def _locations(env: Env, context: BackupContext, action: Action) -> list[S
     for backup_store in context.stores:
         location = cluster_store_location(context, backup_store.name)
         assert location is not None
-        if backup_store.local is not None and (backup_store.local.claim_name is None or action == "list"):
+        if backup_store.local is not None and backup_store.local.claim_name is None:
             # A volume that is not provisioned yet is empty, and a Job would bind it to an arbitrary node.
             claim = await env.kube.get("PersistentVolumeClaim", context.namespace, store.claim_name(location))
             if claim is None or not claim["spec"].keys() & {"volumeName", "dataSource", "dataSourceRef"}:
@@ -118,7 +155,7 @@ async def _run_job(
         await clean_up(env, status)
         return _outcome(name, status, context.now), status.active
     key = location.key.name if location.key else None
-    if key == generated_secret_name(context.name) and await env.kube.get("Secret", context.namespace, key) is None:
+    if key == default_secret_name(context.name) and await env.kube.get("Secret", context.namespace, key) is None:
         location = replace(location, key=None)  # it is generated only once the store has proved to be empty
     if missing := check_dependencies(await store.needs(env.kube, context.namespace, location)):
         return missing, False

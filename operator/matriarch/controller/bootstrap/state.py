@@ -7,13 +7,18 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from matriarch.api.cluster.spec import DatabaseCluster
+from matriarch.api.cluster.topology import MODES
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.kube.client import Object
+from matriarch.resources import names
+from matriarch.resources.members import PARENT_LABEL
 
 BOOTSTRAP_OF = "matriarch.dev/bootstrap-of"
 """The label of a Restore that provides a cluster's initial data. Its value is the cluster's UID."""
 AWAITING_DATA = "AwaitingData"
 """The reason of `Available=False` while the primary runs, but accepts only the Restore."""
+_UID_DIGITS = 10  # enough to keep generated names apart
 
 
 class BootstrapPhase(StrEnum):
@@ -22,7 +27,7 @@ class BootstrapPhase(StrEnum):
     RESTORING = "Restoring"
     BACKING_UP = "BackingUp"
     RESTORED = "Restored"
-    NOT_REQUESTED = "NotRequested"
+    LOADED = "Loaded"  # by a Restore that the user created
 
 
 class AwaitedRestore(NamedTuple):
@@ -35,10 +40,22 @@ class InitialLoad(NamedTuple):
     description: str
 
 
+def child_name(cluster: DatabaseCluster) -> str:
+    """Return the name of both the Restore and the Backup that `fromStore` creates."""
+    return f"{cluster.name}-bootstrap-{cluster.metadata.uid.replace('-', '')[:_UID_DIGITS]}"
+
+
 def is_requested(cluster: DatabaseCluster) -> bool:
-    """Return whether the spec sets `fromStore`. A replica cluster gets its data from its source instead."""
+    """Return whether the cluster searches its stores before it starts, which is the default.
+
+    A replica cluster, a member and the target of a physical Restore get their data in other ways.
+    """
     spec = cluster.spec
-    return bool(spec.bootstrap and spec.bootstrap.from_store) and not cluster.is_replica
+    metadata = cluster.metadata
+    if cluster.is_replica or PARENT_LABEL in metadata.labels or names.FILLED_BY in metadata.annotations:
+        return False
+    is_declined = spec.bootstrap is not None and spec.bootstrap.from_store == "Never"
+    return bool(spec.backup and spec.backup.stores) and not is_declined
 
 
 def is_searching(cluster: DatabaseCluster) -> bool:
@@ -46,6 +63,16 @@ def is_searching(cluster: DatabaseCluster) -> bool:
     status = cluster.status
     undecided = status.bootstrap is None or status.bootstrap.phase == BootstrapPhase.SEARCHING
     return is_requested(cluster) and undecided and status.leadership is None and status.system_identifier is None
+
+
+def waits_for_any_restore(cluster: DatabaseCluster) -> bool:
+    """Return whether a Restore may fill this cluster as if it had created it. See `predecessor.py`."""
+    status = cluster.status.bootstrap
+    return status is not None and is_searching(cluster) and (cluster.is_sqlite or _has_members(cluster))
+
+
+def _has_members(cluster: DatabaseCluster) -> bool:
+    return cluster.spec.replication is not None and cluster.spec.replication.mode in MODES
 
 
 def awaited_restore(cluster: DatabaseCluster, method: str | None = None) -> AwaitedRestore | None:
@@ -69,5 +96,5 @@ def unavailable_while_empty(cluster: DatabaseCluster, conditions: Iterable[Condi
     if (restore := awaited_restore(cluster, "logical")) is None:
         return list(conditions)
     message = f"Clients are refused until Restore {restore.name} has loaded the data."
-    withheld = Condition("Available", "False", AWAITING_DATA, message)
+    withheld = Condition(ConditionType.AVAILABLE, "False", AWAITING_DATA, message)
     return [withheld if (c.type, c.status) == ("Available", "True") else c for c in conditions]

@@ -7,18 +7,24 @@ from matriarch.controller.bootstrap.state import BootstrapPhase
 from matriarch.controller.env import Env
 from matriarch.controller.writes import apply_status
 from matriarch.decide.conditions import Condition, next_conditions
-from matriarch.decide.objects import condition_of
+from matriarch.decide.objects import condition_of, status_of
 from matriarch.decide.restore import later_writes
 from matriarch.kube.client import Object
 
 MANAGER = "matriarch-bootstrap"
 
 
-async def write_status(env: Env, cluster: Object, status: BootstrapStatus, *desired: Condition) -> None:
+async def write_status(env: Env, cluster: Object, status: BootstrapStatus) -> None:
     change: Object = {"bootstrap": status.model_dump(by_alias=True, exclude_none=True)}
-    if desired := (*desired, *_loss_conditions(cluster, status)):
+    if desired := _loss_conditions(cluster, status):
         change["conditions"] = next_conditions(cluster, desired, env.now())
     await apply_status(env, cluster, change, manager=MANAGER, if_same="uid")
+
+
+async def forget_search(env: Env, cluster: Object) -> None:
+    """Remove the status of a search whose result no longer matters."""
+    if (status_of(cluster).get("bootstrap") or {}).get("phase") == BootstrapPhase.SEARCHING:
+        await apply_status(env, cluster, {}, manager=MANAGER, if_same="uid")
 
 
 async def refresh_conditions(env: Env, cluster: Object, status: BootstrapStatus) -> None:

@@ -213,7 +213,7 @@ async def _dry_run_pod(instance: str, view: ClusterView, env: Env) -> None:
         if not quota.fits_as_replacement(str(e), view.existing[Ref("Pod", instance)]):
             raise
     except Invalid as e:
-        if "dry run" not in str(e):  # this text marks a webhook that does not support dry runs
+        if not e.lacks_dry_run:
             raise
 
 

@@ -18,6 +18,7 @@ from matriarch.decide.cluster.dependants import (
     maintenance_fault,
     merge_faults,
     migration_fault,
+    missing_database,
     protection_fault,
     search_fault,
 )
@@ -33,20 +34,20 @@ MANAGER = "matriarch-dependants"
 INTERVAL = 30.0  # seconds
 
 _FAULTS = {
-    "Database": protection_fault,
-    "MaintenanceSchedule": maintenance_fault,
-    "BackupSchedule": drill_fault,
-    "Migration": migration_fault,
-    "SearchIndex": search_fault,
+    "Database": (missing_database, protection_fault),
+    "MaintenanceSchedule": (maintenance_fault,),
+    "BackupSchedule": (drill_fault,),
+    "Migration": (migration_fault,),
+    "SearchIndex": (search_fault,),
 }
 
 
 def notify(env: Env, dependant: Object, new_status: Object) -> None:
     """Queue the dependant's cluster if it has a fault, or had one. Call this after its status has been written."""
-    find_fault = _FAULTS[dependant["kind"]]
-    before = find_fault(dependant)
-    after = find_fault({**dependant, "status": new_status})
-    if before or after:
+    finders = _FAULTS[dependant["kind"]]
+    before = [find_fault(dependant) for find_fault in finders]
+    after = [find_fault({**dependant, "status": new_status}) for find_fault in finders]
+    if any(before) or any(after):
         key = Key(KIND, dependant["metadata"]["namespace"], dependant["spec"]["cluster"])
         env.queue.add_after(key, INTERVAL if before == after else 0)
 
@@ -63,10 +64,11 @@ async def reconcile_dependants(key: Key, env: Env) -> float | None:
     if cluster is None or "deletionTimestamp" in cluster["metadata"]:
         return None
     faults: list[Condition] = []
-    for kind, find_fault in _FAULTS.items():
+    for kind, finders in _FAULTS.items():
         with suppress(NotFound):  # the kind's CRD is not installed
             own = [obj for obj in await env.kube.list(kind, key.namespace) if obj["spec"]["cluster"] == key.name]
-            faults += merge_faults(filter(None, map(find_fault, own)))
+            for find_fault in finders:
+                faults += merge_faults(filter(None, map(find_fault, own)))
     faults += holds.cluster_condition(await list_if_installed(env.kube, "Import", key.namespace), key.name)
     await report_part(env, cluster, MANAGER, REPEATED_TYPES, faults)
     return INTERVAL if faults else None

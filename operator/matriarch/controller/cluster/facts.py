@@ -28,6 +28,7 @@ from matriarch.decide.cluster.facts import (
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.lease_codec import decode
 from matriarch.decide.objects import annotations_of, parse_time, status_of
+from matriarch.decide.releases import agent_release
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.resources import names
 from matriarch.resources.claim import VERSION
@@ -78,6 +79,7 @@ def pod(obj: Object, agent: Agent | None = None, *, container: str = CONTAINER) 
         uid=metadata["uid"],
         hash=annotations.get(names.POD_HASH, ""),
         restart=annotations.get(names.RESTART),
+        image=annotations.get(names.IMAGE) or container_spec.get("image", ""),
         terminating="deletionTimestamp" in metadata,
         finished=status.get("phase") in {"Failed", "Succeeded"},
         running="running" in state,
@@ -209,13 +211,14 @@ def pooler(obj: Object) -> Pooler:
 
 
 def agent(response: Object) -> Agent:
-    """Parse an agent's InstanceStatus. Fields that an older agent omits get neutral defaults."""
+    """Parse an agent's InstanceStatus. It must also read an agent that is too old, whose cluster keeps running."""
     pending = response.get("pending_restart") or {}
     disk = response.get("disk") or {}
     return Agent(
         role=_ROLES.get(response.get("role", ""), "none"),
         state=str(response.get("state") or "unknown"),
         ready=bool(response.get("ready")),
+        release=agent_release(response),
         reason=str(response.get("reason") or ""),
         gate_open=response.get("door") == "open",
         gate_reason=str(response.get("door_reason") or ""),

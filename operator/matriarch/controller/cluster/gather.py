@@ -16,13 +16,14 @@ from typing import Any
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.model import refusals
 from matriarch.common.errors import MatriarchError, Unavailable
-from matriarch.controller.backup import auto_archive
+from matriarch.controller.backup import auto_archive, bucket_key
 from matriarch.controller.cluster import architecture
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.credentials import passwords
 from matriarch.controller.cluster.credentials.certificates import certificates_of, status_credentials
 from matriarch.controller.cluster.credentials.own_certificate import plan_own_certificate
 from matriarch.controller.cluster.credentials.password_sources import ownership_conflicts, read_given_passwords
+from matriarch.controller.cluster.image_release import read_next_image
 from matriarch.controller.cluster.objects import ownership
 from matriarch.controller.cluster.objects.desired import (
     credential_secrets,
@@ -49,14 +50,13 @@ from matriarch.controller.cluster.spec import (
 from matriarch.controller.cluster.temporary_instance import with_temporary_instance
 from matriarch.controller.cluster.view import ERASING, ClusterView
 from matriarch.controller.database.libraries import cluster_preload
-from matriarch.controller.database.pooler import resets_sessions
 from matriarch.controller.env import Env
 from matriarch.controller.images import default_image, missing_image_error
 from matriarch.controller.major_upgrade.data_version import data_version, recorded_version, with_version
 from matriarch.controller.queue import Key
 from matriarch.controller.restore.holds import check_restore_hold
 from matriarch.controller.settings import MANAGER
-from matriarch.decide.cluster import volume_replacement
+from matriarch.decide.cluster import old_image, volume_replacement
 from matriarch.decide.cluster.certificates import plan_certificates
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, Ref
 from matriarch.decide.ha.lease_codec import from_manifest
@@ -162,6 +162,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     if cluster.status.system_identifier is not None:  # the cluster predates the rule, and bootstrap is immutable
         refused = [r for r in refused if not r.startswith("spec.bootstrap.")]
     defaults = auto_archive.with_effective_archive(cluster, fill(key.name, cluster.spec), annotations_of(lease))
+    defaults = await bucket_key.postpone_archive(env.kube, cluster, defaults, lease)
     image = cluster.spec.image or default_image(env.settings, resource, defaults.version)
     if not image:
         refused.append(missing_image_error(env.settings, resource, defaults.version))
@@ -170,8 +171,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
 
     operator_image = env.settings.postgres_images.get(defaults.version, image)
     preload = await cluster_preload(cluster, env)
-    reset = await resets_sessions(cluster, env)
-    blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, operator_image, preload, reset)
+    blueprint = Blueprint(cluster, defaults, image, env.settings.slice_family, operator_image, preload)
     blueprint = with_temporary_instance(blueprint)
     refused += source_conflicts(blueprint)
     if not accepted:
@@ -189,9 +189,12 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     view.closed_by, closed_for = closed_by
     env.upgrades.seen(key, facts.memory.updating_since)
 
-    blueprint = view.blueprint
     view.answers = await _query_agents(view, env)
     instances = _instances(view, name_conflicts)
+    if (next_image := await read_next_image(view, instances, env)) is not None:
+        view.blueprint = replace(view.blueprint, image=old_image.allowed_image(instances, next_image))
+        instances = _instances(view, name_conflicts)  # The desired hashes depend on the image.
+    blueprint = view.blueprint
     pods = (obj for ref, obj in view.existing.items() if ref.kind == "Pod")
     env.image_canary.seen(pods, {i.name for i in instances if i.pod is not None and i.pod.ready})
     if is_behind(view.lease.state if view.lease is not None else None, instances):
@@ -204,7 +207,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
     if not accepted:
         refused += architecture.selector_conflicts(view)
 
-    facts = replace(facts, instances=instances)
+    facts = replace(facts, instances=instances, next_image=next_image)
     given_passwords = await read_given_passwords(blueprint, env.kube, superuser_access=defaults.superuser_access)
     view.given_passwords = given_passwords.values
     advice = filter(None, (*given_passwords.advice, volume_replacement.advice(facts), architecture.mixed_advice(view)))

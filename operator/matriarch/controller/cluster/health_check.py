@@ -36,7 +36,7 @@ from matriarch.controller.metrics.cluster import lag_gauges
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.decide.cluster import rollout, upgrade
+from matriarch.decide.cluster import old_image, rollout, upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.plan import decide
 from matriarch.decide.cluster.server_certificate import ServerCertificate
@@ -120,7 +120,8 @@ def _needs_polling(view: ClusterView) -> bool:
     awaits_certificate = view.certificate_condition is not None and view.certificate_condition.status != "True"
     restores = facts.held or facts.suspended or facts.closed_for
     upgrades = str(view.resource["spec"].get("version", version)) != version
-    return bool(restores or upgrades or facts.taken or facts.operations or awaits_certificate)
+    checks_image = old_image.pending_check(facts)
+    return bool(restores or upgrades or checks_image or facts.taken or facts.operations or awaits_certificate)
 
 
 @reconciles(KIND)

@@ -10,18 +10,17 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.controller import cache, restored_objects
 from matriarch.controller.autoscaling import reconcile as autoscaler
 from matriarch.controller.autoscaling.effective import with_autoscaling
-from matriarch.controller.backup import archive_key, encryption_key, health
+from matriarch.controller.backup import bucket_key, encryption_key, health
 from matriarch.controller.backup.context import OF_CLUSTER
-from matriarch.controller.bootstrap import unrestored
 from matriarch.controller.bootstrap.reconcile import advance_bootstrap
-from matriarch.controller.cluster import dependants
+from matriarch.controller.cluster import dependants, image_release
 from matriarch.controller.cluster.cleanup import sweep
 from matriarch.controller.cluster.execute import ExpansionRejected, execute
 from matriarch.controller.cluster.gather import gather, resource_of
 from matriarch.controller.cluster.health_check import settle
 from matriarch.controller.cluster.objects.metadata import sync_metadata
 from matriarch.controller.cluster.replica_sync import advance_sync, shorten_requeue_delay
-from matriarch.controller.cluster.spec import Unreadable
+from matriarch.controller.cluster.spec import Unreadable, parse
 from matriarch.controller.cluster.status import refuse, report
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
@@ -79,11 +78,14 @@ async def _reconcile(key: Key, env: Env) -> float | None:
 
     autoscaler.wake(env, resource)
     cache.wake(env, resource)
-    unrestored.wake(env, resource)
     dependants.wake(env, resource)
 
     resource = with_autoscaling(resource)
     try:
+        if keyless := await bucket_key.hold_new_cluster(env.kube, parse(resource)):
+            await refuse(resource, keyless, env)
+            health.wake(env, resource)
+            return SHORT_RETRY_DELAY
         if resource["spec"].get("engine") == "sqlite":
             return await reconcile_sqlite(resource, env)
         if has_members(resource):
@@ -131,8 +133,6 @@ async def _execute_plan(key: Key, resource: Object, view: ClusterView, plan: Pla
 
     # Execute. These steps return a refused write instead of raising it, so that the later ones still run.
     try:
-        if (archive_key_error := await archive_key.ensure(view, env)) is not None:
-            plan = archive_key.postpone_archiving(plan, view)
         pruning_error = (
             await encryption_key.protect_from_pruning(env.kube, view.authority, labels(key.name))
             if view.authority
@@ -142,7 +142,8 @@ async def _execute_plan(key: Key, resource: Object, view: ClusterView, plan: Pla
             None if view.facts.refusals else await sync_metadata(view.blueprint.cluster, view.existing, env)
         )
         memory, refused = await execute(plan, view, env)
-        refused = refused or archive_key_error or pruning_error or metadata_error
+        refused = refused or pruning_error or metadata_error
+        await image_release.sync_check(view, env)
     except Conflict:
         raise  # a concurrent write won; this is retried and not reported
     except (ApiError, Corrupt, Refused) as e:

@@ -12,8 +12,9 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
+
 from matriarch.api.cluster.defaults import PoolerDefaults
-from matriarch.common.jsonclass import decode
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.bootstrap.state import unavailable_while_empty
 from matriarch.controller.cluster.architecture import cluster_architecture
@@ -54,6 +55,7 @@ OWN_CONDITIONS = frozenset(
         "PrimarySlow",
         "LoginsSucceed",
         "DataIntact",
+        "ImageSupported",
         "PoolerAvailable",
         "OwnCertificate",
         "ReplicasHealthy",
@@ -249,7 +251,7 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
 def _continuous_wal(response: Mapping[str, Any] | None) -> recoverable.ContinuousWal | None:
     try:
         report = ((response or {}).get("archive") or {}).get("continuous")
-        return decode(recoverable.ContinuousWal, report) if report else None
+        return msgspec.convert(report, recoverable.ContinuousWal) if report else None
     except ValueError:  # from an agent of another version
         return None
 
@@ -258,9 +260,8 @@ def _recovery(view: ClusterView, before: Object, continuous: recoverable.Continu
     backup = view.blueprint.cluster.status.backup
     bases = backup.bases.model_dump(by_alias=True) if backup is not None and backup.bases is not None else None
     window = recoverable.next_window(before.get("recoveryWindow"), bases, continuous)
-    backed_up_until = rfc3339(backup.covered_until) if backup is not None else None
     return {
-        "recoverableUntil": recovery_point.latest(backed_up_until, window["until"] if window else None),
+        "recoverableUntil": recovery_point.of_cluster(before, window["until"] if window else None),
         "recoveryWindow": window,
         "recoveryGap": recoverable.next_gap(before.get("recoveryGap"), bases, continuous, view.now),
     }

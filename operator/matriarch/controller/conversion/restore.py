@@ -18,23 +18,25 @@ from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller import sql
 from matriarch.controller.backup import context as backup_context
+from matriarch.controller.backup import encryption_key
 from matriarch.controller.conversion.parent import CONNECTED, FIRST_MEMBER
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_absent, read_job
 from matriarch.controller.jobs.template import job_template
-from matriarch.controller.restore.new_cluster import RESTORED_FROM, new_cluster_manifest
+from matriarch.controller.restore.new_cluster import hold_jobs, new_cluster_manifest
 from matriarch.controller.restore.source import source_of, started_as_physical
 from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import describe_spec, read_members
 from matriarch.controller.topology.backups import child_name, part_of
-from matriarch.controller.topology.engine_choice import check_conversion_image
+from matriarch.controller.topology.engine_choice import check_conversion_image, requested_engine
 from matriarch.controller.topology.restore import concerns_members, record_status
 from matriarch.controller.topology.view import read_view
 from matriarch.decide.database.libraries import PRELOADED_FOR
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import child_metadata, is_owned_by, status_of
 from matriarch.decide.restore.facts import RestoreStep
+from matriarch.decide.restore.scheduled_jobs import RESTORED_FROM
 from matriarch.decide.topology.members import wanted_members
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState, await_job
@@ -45,7 +47,7 @@ from matriarch.resources.conversion import converted_spec
 from matriarch.resources.jobs.comparison_job import comparison_job
 from matriarch.resources.jobs.job import SLOW_DEADLINE, job_name
 from matriarch.resources.members import CONVERTING, PARENT_LABEL
-from matriarch.topology.conversion.obstacles import BLOCKED, default_engine, read_obstacles
+from matriarch.topology.conversion.obstacles import BLOCKED, read_obstacles
 from matriarch.topology.engine import Operation
 
 CONVERTED_BY = "matriarch.dev/converted-by"
@@ -158,7 +160,9 @@ async def _create_cluster(run: _Conversion) -> Verdict:
             RESTORED_FROM: of_member[RESTORED_FROM],
         }
         metadata = {"name": run.cluster, "namespace": run.namespace, "annotations": annotations}
-        await create_if_absent(env, {"kind": "DatabaseCluster", "metadata": metadata, "spec": spec})
+        parent = {"kind": "DatabaseCluster", "metadata": metadata, "spec": spec}
+        await encryption_key.inherit(env.kube, parent, source.cluster, source.place)
+        await create_if_absent(env, hold_jobs(parent, run.restore, is_rebuild=False))
         if notes:
             await env.recorder.record(run.found, "SettingsLeftOut", " ".join(notes), kind="Warning")
     return progress
@@ -207,8 +211,7 @@ async def _check_data(run: _Conversion, parent: Object) -> Verdict:
         return progress
     view = await read_view(parent, run.env)
     async with sql.connect(run.env, view.members[run.first_member], view.blueprint.defaults.database) as session:
-        engine = view.sharded.engine or await default_engine(session, view.mode)
-        obstacles = await read_obstacles(session, describe_spec(view, engine))
+        obstacles = await read_obstacles(session, describe_spec(view, requested_engine(view)))
     if obstacles:
         summary = f"The data cannot be converted. `matriarch topology plan` lists all obstacles ({len(obstacles)})."
         raise Refused(" ".join([summary, *(obstacle.message for obstacle in obstacles)]), reason=BLOCKED)

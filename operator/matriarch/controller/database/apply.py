@@ -23,7 +23,7 @@ from matriarch.decide.database.contents import FAILURE_ADVICE, INIT_SUBJECT, ext
 from matriarch.decide.database.desired import DesiredDatabase
 from matriarch.decide.database.facts import DatabaseFacts
 from matriarch.decide.database.partitions import partition_warnings, plan_partition_triggers
-from matriarch.decide.database.plan import Change, Pending, Plan, missing_table, stalled, waiting
+from matriarch.decide.database.plan import Change, Pending, Plan, SubjectKind, missing_table, stalled, waiting
 from matriarch.decide.database.report import Outcome
 from matriarch.decide.database.row_security import plan_row_security
 from matriarch.decide.database.server import effective_owner, locale_difference, plan_server
@@ -184,9 +184,9 @@ def _failure(subject: str, action: str, error: asyncpg.PostgresError, sql: str =
     if state in _BUSY_STATES:
         return waiting(subject, "DatabaseBusy", f"{message} The operator retries.")
     # Another Database needs the same role, or the audit trigger has just marked the same column.
-    if subject.startswith(("role ", "audit triggers")) and state in _DUPLICATE_STATES:
+    if subject.startswith((SubjectKind.ROLE, SubjectKind.AUDIT_TRIGGERS)) and state in _DUPLICATE_STATES:
         return waiting(subject, "Applying", f"{message} The operator retries.")
-    if subject.startswith("row security") and state in _MISSING_STATES:
+    if subject.startswith(SubjectKind.ROW_SECURITY) and state in _MISSING_STATES:
         return missing_table(subject, f"columns and tables that {subject} uses: {safe_error_text(error)}")
     if subject != INIT_SUBJECT:
         advice = FAILURE_ADVICE.get(subject, "Correct the spec or the database; the operator retries.")

@@ -24,7 +24,13 @@ from matriarch.decide.database.facts import (
 from matriarch.decide.database.row_security import DEFINITION
 from matriarch.postgres.config.preload import libraries
 from matriarch.postgres.extension_objects import EXTENSION_SCHEMAS
-from matriarch.postgres.managed_objects import AUDIT_OWNER, AUDIT_WRITER, ROW_SECURITY_SCHEMA
+from matriarch.postgres.managed_objects import (
+    AUDIT_OWNER,
+    AUDIT_WRITER,
+    MARK_HOLDER,
+    ROW_SECURITY_SCHEMA,
+    existence_mark,
+)
 from matriarch.sql.sessions import Connection
 
 _ROLES = """
@@ -40,6 +46,10 @@ _MEMBERS = """
 _DATABASE = """
     SELECT pg_get_userbyid(datdba), coalesce(datlocale, datcollate), datlocprovider = 'i'
     FROM pg_database WHERE datname = $1
+"""
+_MARK = """
+    SELECT split_part(item, '=', 2) FROM pg_roles, unnest(rolconfig) item
+    WHERE rolname = $1 AND split_part(item, '=', 1) = $2
 """
 _SETTINGS = """
     SELECT current_setting('shared_preload_libraries'), current_setting('session_preload_libraries'),
@@ -139,7 +149,8 @@ async def read_server(connection: Connection, database: str) -> ServerFacts:
     in_control = {row[0] for row in await connection.fetch(_MEMBERS, equivalents)}
     roles = {row[0]: Role(row[1], row[2], tuple(row[3]), row[0] in in_control) for row in rows}
     database_row = await connection.fetchrow(_DATABASE, database)
-    return ServerFacts(roles, ExistingDatabase(*database_row) if database_row else None)
+    marked_by = await connection.fetchval(_MARK, MARK_HOLDER, existence_mark(database))
+    return ServerFacts(roles, ExistingDatabase(*database_row) if database_row else None, marked_by or "")
 
 
 async def read_database(connection: Connection, desired: DesiredDatabase, owner: str) -> DatabaseFacts:

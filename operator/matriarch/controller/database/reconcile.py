@@ -17,7 +17,6 @@ from matriarch.controller.database.availability import (
     unsupported,
 )
 from matriarch.controller.database.libraries import extension_uses, record_extensions
-from matriarch.controller.database.pooler import awaited_poolers, record_row_security
 from matriarch.controller.database.spec import desired_database, list_databases, managers
 from matriarch.controller.database.status import report
 from matriarch.controller.env import Env
@@ -83,9 +82,6 @@ async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
     if manager != database.metadata.name:
         message = f"Database {manager} already manages {desired.name} in this cluster. Delete one of the two resources."
         return _blocked(Verdict.stalled("Conflict", message))
-    if desired.has_policies and not unsupported(cluster):
-        stored_cluster = await record_row_security(env, stored_cluster)
-        cluster = DatabaseCluster.model_validate(stored_cluster)
 
     # The cluster must accept writes, and no operation may hold the database.
     if (
@@ -112,10 +108,7 @@ async def _apply(env: Env, resource: Object, stored_cluster: Object) -> Outcome:
         if use.database == desired.name and (conflict := use_conflict(use, uses, parameters))
     }
     record = partial(record_extensions, env, cluster, desired.name)
-    outcome = await apply_database(desired, _connector(env, stored_cluster), record, conflicts)
-    if desired.has_policies:
-        outcome.pending += await awaited_poolers(env, stored_cluster)
-    return outcome
+    return await apply_database(desired, _connector(env, stored_cluster), record, conflicts)
 
 
 async def _delete(env: Env, resource: Object, stored_cluster: Object | None) -> float | None:

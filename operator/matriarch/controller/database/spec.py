@@ -35,6 +35,8 @@ def desired_database(database: Database, cluster: DatabaseCluster) -> DesiredDat
             for entry in spec.row_security or ()
         ),
         audit=_audit(spec.audit or AuditTrail()),
+        resource_uid=database.metadata.uid,
+        existed_unmarked=database.status.owner is not None and not database.status.marked,
     )
 
 

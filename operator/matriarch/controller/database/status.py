@@ -7,6 +7,7 @@ from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
 from matriarch.controller.writes import apply_status
 from matriarch.decide.conditions import common_status, readiness_conditions
+from matriarch.decide.database.contents import WAITING_FOR_RESTART
 from matriarch.decide.database.plan import listed
 from matriarch.decide.database.report import Outcome, drifted, extra_conditions, overall_verdict
 from matriarch.decide.objects import rfc3339, status_of
@@ -28,6 +29,11 @@ async def report(env: Env, found: Object, outcome: Outcome) -> None:
     desired = readiness_conditions(verdict) + extra_conditions(outcome, protects_tables=protects_tables)
     status = previous | common_status(found, verdict.readiness, desired, env.now())
     status |= {"name": database.database_name, "owner": outcome.owner or database.status.owner}
+    status["waitingForRestart"] = [
+        item.subject for item in outcome.pending if item.verdict.reason == WAITING_FOR_RESTART
+    ]
+    if outcome.owner:
+        status["marked"] = True
     if outcome.complete:
         status["appliedGeneration"] = generation
         status["extensions"] = outcome.extensions

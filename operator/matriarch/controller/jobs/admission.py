@@ -28,7 +28,7 @@ async def pod_refusal(env: Env, job: Object) -> Forbidden | Invalid | WebhookUna
     except Conflict:
         return None  # the name is checked last, so admission has passed
     except (Forbidden, Invalid, WebhookUnavailable) as error:
-        return None if "dry run" in str(error) else error  # that text marks a webhook without support for dry runs
+        return None if error.lacks_dry_run else error
     return None
 
 

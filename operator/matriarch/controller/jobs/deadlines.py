@@ -1,7 +1,7 @@
 """Move the deadline of a Job whose work grows with the data. Pure.
 
 Such a Job ends itself when it stops advancing (`common/stalls.py`), so its deadline is extended for as long as its Pod
-runs. The deadline still ends a Job whose Pod does not start, or whose image is too old to notice a stall.
+runs. The deadline still ends a Job whose Pod does not start.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from datetime import datetime
 
 from matriarch.decide.objects import annotations_of, parse_time, status_of
 from matriarch.kube.client import Object
-from matriarch.resources.jobs.job import CONTAINER, MAX_DEADLINE
+from matriarch.resources.jobs.job import MAX_DEADLINE
 
 _MARGIN = 3 * 3600  # seconds; a shorter outage of the controller does not end a Job
 
@@ -20,7 +20,7 @@ def extended_deadline(job: Object, pods: Iterable[Object], now: datetime) -> int
     """Return the new `activeDeadlineSeconds`, or None to leave it as it is."""
     longest = annotations_of(job).get(MAX_DEADLINE, "")
     started = parse_time(status_of(job).get("startTime"))
-    if not longest.isdecimal() or started is None or not any(map(_detects_stalls, pods)):
+    if not longest.isdecimal() or started is None or not any(map(_is_running, pods)):
         return None
     elapsed = int((now - started).total_seconds())
     deadline = job["spec"].get("activeDeadlineSeconds")
@@ -29,9 +29,5 @@ def extended_deadline(job: Object, pods: Iterable[Object], now: datetime) -> int
     return min(int(longest), elapsed + 2 * _MARGIN)
 
 
-def _detects_stalls(pod: Object) -> bool:
-    """In a custom image, the container's readiness probe checks for the code that does so."""
-    status = status_of(pod)
-    containers = status.get("containerStatuses") or ()
-    is_ready = any(container["name"] == CONTAINER and container.get("ready") for container in containers)
-    return status.get("phase") == "Running" and is_ready
+def _is_running(pod: Object) -> bool:
+    return status_of(pod).get("phase") == "Running"

@@ -7,6 +7,7 @@ past in-place Restore would then replace the database again. The object is there
 from __future__ import annotations
 
 from matriarch.controller.env import Env
+from matriarch.decide.objects import Manifest
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 
@@ -17,7 +18,7 @@ An object with a different name is a deliberate copy, and is run.
 """
 
 
-def detect_recreation(resource: Object) -> Verdict | None:
+def detect_recreation(resource: Manifest) -> Verdict | None:
     """Return a `Recreated` verdict if the work already began for an earlier object of the same name."""
     metadata = resource["metadata"]
     before, _, earlier = _begun(resource).partition("/")
@@ -41,5 +42,5 @@ async def mark_started(env: Env, resource: Object) -> Object:
     return await env.kube.patch(resource["kind"], metadata["namespace"], metadata["name"], change)
 
 
-def _begun(resource: Object) -> str:
+def _begun(resource: Manifest) -> str:
     return str((resource["metadata"].get("annotations") or {}).get(BEGUN) or "")

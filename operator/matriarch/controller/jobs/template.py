@@ -66,9 +66,7 @@ def job_template(
         **member,
     )
     tls, password = _credentials(kind, context)
-    scheduling = cluster.spec.scheduling if cluster else None
     physical = kind.task in ("recover", "upgrade") or (isinstance(payload, DrillTask) and payload.method == "physical")
-    architecture = job_selector(cluster) if physical and cluster is not None else {}
     return JobTemplate(
         name=name,
         namespace=context.namespace,
@@ -76,24 +74,14 @@ def job_template(
         owner=owner,
         image=image(env, cluster, version),
         task=spec.to_json(),
-        command=kind.command,
         purpose=kind.label,
         account=names.backup_account(context.name) if cluster is not None else account,
-        pull_secrets=tuple(s.name for s in (cluster.spec.image_pull_secrets if cluster else None) or ()),
         tls=tls,
         password=password,
         keys=key_files(location.key, location.earlier) if location and location.key is not None else (),
         store=store.store_files(location, deleting=kind.store == "delete") if location else (),
         store_labels=identity_labels(location.store) if location else {},
         claim=store.claim(location) if location else None,
-        node_selector=architecture | ((scheduling.node_selector if scheduling else None) or {}),
-        node_affinity=node_affinity(scheduling),
-        tolerations=tuple(
-            t.model_dump(by_alias=True, exclude_none=True)
-            for t in (scheduling.tolerations if scheduling else None) or ()
-        ),
-        priority_class=scheduling.priority_class_name if scheduling else None,
-        se_linux_options=cluster.spec.se_linux_options if cluster else None,
         sqlite_volume=kind.sqlite_volume,
         litestream_image=env.settings.litestream_image if kind.litestream else None,
         suspended=kind.starts_suspended,
@@ -101,8 +89,24 @@ def job_template(
         memory=memory_limit(kind.memory, cluster.spec.backup if cluster else None),
         deadline=deadline(kind.label, spec.max_rate),
         longest_deadline=_longest_deadline(kind),
-        database_cluster=cluster,
+        **(placement_fields(cluster, same_architecture=physical) if cluster else {}),
     )
+
+
+def placement_fields(cluster: DatabaseCluster, *, same_architecture: bool) -> dict[str, Any]:
+    """Return the fields of a JobTemplate with which its Pod can start wherever the cluster's own Pods can."""
+    scheduling = cluster.spec.scheduling
+    architecture = job_selector(cluster) if same_architecture else {}
+    tolerations = (scheduling.tolerations if scheduling else None) or ()
+    return {
+        "pull_secrets": tuple(secret.name for secret in cluster.spec.image_pull_secrets or ()),
+        "node_selector": architecture | ((scheduling.node_selector if scheduling else None) or {}),
+        "node_affinity": node_affinity(scheduling),
+        "tolerations": tuple(t.model_dump(by_alias=True, exclude_none=True) for t in tolerations),
+        "priority_class": scheduling.priority_class_name if scheduling else None,
+        "se_linux_options": cluster.spec.se_linux_options,
+        "database_cluster": cluster,
+    }
 
 
 def _require_own_folder(location: StoreLocation, namespace: str) -> None:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-from dataclasses import dataclass
 from datetime import datetime
+
+import msgspec
 
 from matriarch.api.backup.drill import ANNOTATION as DRILL_REQUEST
 from matriarch.api.maintenance import MaintenanceRun
-from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Unavailable
+from matriarch.common.records import Document
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, read_job
@@ -36,8 +37,7 @@ from matriarch.kube.client import Object
 _MAX_ERROR_LENGTH = 900  # characters; the whole message must fit in a status field
 
 
-@dataclass(frozen=True, slots=True)
-class _JobResults:
+class _JobResults(Document):
     tasks: tuple[TaskResult, ...]
 
 
@@ -110,7 +110,7 @@ async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Dri
     data = await _report_data(env, cluster.namespace, name)
     parts: list[TaskResult] = []
     with contextlib.suppress(KeyError, ValueError):
-        parts += from_document(_JobResults, {"tasks": json.loads(data[RESULTS_KEY])}).tasks
+        parts += msgspec.convert({"tasks": json.loads(data[RESULTS_KEY])}, _JobResults).tasks
 
     # Add a result for each task that the Job did not complete, or that runs outside it.
     reported = {part.name for part in parts if part.is_complete or run.stopped is None}
@@ -134,7 +134,7 @@ async def _finish(env: Env, gathered: Gathered, run: MaintenanceRun, drills: Dri
     report = build_report(
         cluster.name, parts, started_at=run.started_at, finished_at=rfc3339(env.now()), dry_run=dry_run
     )
-    texts = {"report.txt": format_report(report) + "\n", "report.json": json.dumps(to_document(report))}
+    texts = {"report.txt": format_report(report) + "\n", "report.json": json.dumps(msgspec.to_builtins(report))}
     await env.kube.apply(owned(gathered, "ConfigMap", name, data=texts), manager=MANAGER)
     return report
 

@@ -7,6 +7,7 @@ from datetime import date, datetime
 from matriarch.api.maintenance import MaintenanceReport, MaintenanceRun, MaintenanceScheduleStatus, TaskStatus
 from matriarch.controller.maintenance.gather import Gathered
 from matriarch.controller.maintenance.job import job_tasks
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.maintenance.plan import Run, kept_reports, missed_window
 from matriarch.decide.maintenance.report import RunReport
@@ -76,7 +77,7 @@ def status_document(gathered: Gathered, status: MaintenanceScheduleStatus, verdi
     window = gathered.window
     desired = [*readiness_conditions(verdict), _maintained_condition(gathered, status)]
     if gathered.schedule.spec.suspend:
-        desired.append(Condition("Suspended", "True", "BySpec", "spec.suspend is true."))
+        desired.append(Condition(ConditionType.SUSPENDED, "True", "BySpec", "spec.suspend is true."))
     document = {
         **status.model_dump(by_alias=True, exclude_none=True),
         **common_status(gathered.found, verdict.reason, desired, now),
@@ -90,9 +91,9 @@ def _maintained_condition(gathered: Gathered, status: MaintenanceScheduleStatus)
     tasks = [task for task in status.tasks if gathered.periods.get(task.name) in PERIODS]
     if damaged := next((task for task in status.tasks if task.damage), None):
         message = f"The integrity check has found damage. See ConfigMap {damaged.config_map}."
-        return Condition("Maintained", "False", "DamageFound", message)
+        return Condition(ConditionType.MAINTAINED, "False", "DamageFound", message)
     if (day := _missed_window(gathered, status)) is not None:
-        return Condition("Maintained", "False", "WindowMissed", f"The window of {day} had no run.")
+        return Condition(ConditionType.MAINTAINED, "False", "WindowMissed", f"The window of {day} had no run.")
     for reason, problem, affected in (
         ("TaskFailed", "Failed", [task for task in tasks if task.outcome == "failed"]),
         ("TaskUnfinished", "Unfinished", [task for task in tasks if task.outcome == "unfinished"]),
@@ -101,10 +102,12 @@ def _maintained_condition(gathered: Gathered, status: MaintenanceScheduleStatus)
         if affected:
             names = ", ".join(t.name for t in affected)
             reports = ", ".join(sorted({t.config_map for t in affected}))
-            return Condition("Maintained", "False", reason, f"{problem}: {names}. See ConfigMap {reports}.")
+            return Condition(ConditionType.MAINTAINED, "False", reason, f"{problem}: {names}. See ConfigMap {reports}.")
     if not tasks:
-        return Condition("Maintained", "Unknown", "NoRunYet", "No task has run yet.")
-    return Condition("Maintained", "True", "Clean", "The latest run of every task found nothing that needs attention.")
+        return Condition(ConditionType.MAINTAINED, "Unknown", "NoRunYet", "No task has run yet.")
+    return Condition(
+        ConditionType.MAINTAINED, "True", "Clean", "The latest run of every task found nothing that needs attention."
+    )
 
 
 def _missed_window(gathered: Gathered, status: MaintenanceScheduleStatus) -> date | None:

@@ -22,6 +22,7 @@ from matriarch.controller.maintenance.windows import restarts_held_until
 from matriarch.controller.major_upgrade.children import child_name
 from matriarch.controller.operations import import_hold
 from matriarch.decide.backup.outcome import backup_outcome
+from matriarch.decide.cluster import old_image
 from matriarch.decide.ha.lease import UPGRADE_PREFIX
 from matriarch.decide.major_upgrade.facts import (
     BACKUP_STEPS,
@@ -122,6 +123,8 @@ def _refusal(view: ClusterView, version: str, env: Env) -> str:
     blueprint = view.blueprint
     if int(version) <= int(blueprint.defaults.version):
         return ""
+    if (old := old_image.condition(view.facts)) is not None:
+        return old.message
     if view.facts.follows:
         return "A replica cluster cannot be upgraded: upgrade its source, and create it again."
     if PARENT_LABEL in blueprint.cluster.metadata.labels:

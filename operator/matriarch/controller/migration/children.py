@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Literal
 
 from matriarch.api.backup.spec import Backup
-from matriarch.api.migration import Migration, RehearsalSettings
+from matriarch.api.migration import Migration, MigrationSpec, RehearsalSettings
 from matriarch.common.errors import Refused
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
@@ -14,6 +14,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template, memory_limit
 from matriarch.controller.migration.gather import backup_name, child_name
 from matriarch.controller.migration.target import TargetDatabase
+from matriarch.controller.migration.variables import rehearsal_variables, sqlite_rehearsal_command
 from matriarch.controller.schedule.drill_job import temporary_copy
 from matriarch.decide.migration.backups import max_increments, must_be_incremental
 from matriarch.decide.migration.facts import MigrationStep, Run
@@ -45,7 +46,8 @@ def step_job(
     is_sqlite = cluster.cluster.spec.engine == "sqlite"
     extras = MigrationJobTemplate(spec=migration.spec, tool_memory=memory_limit("1Gi", cluster.cluster.spec.backup))
     if run.step is MigrationStep.REHEARSE:
-        extras = replace(extras, database_volume="drill" if is_sqlite else None)
+        spec = _rehearsal_spec(migration.spec, cluster, target)
+        extras = replace(extras, spec=spec, database_volume="drill" if is_sqlite else None)
         return migration_job(_rehearsal_job(env, resource, migration, run, cluster, target), extras)
     action: Literal["check", "deploy"] = "deploy" if run.step is MigrationStep.DEPLOY else "check"
     history = migration.status.history
@@ -66,6 +68,17 @@ def step_job(
     superuser = names.superuser_secret(cluster.name, template.password_sources) if topology is not None else None
     credentials = names.app_secret(cluster.name, template.password_sources)
     return migration_job(manifest, replace(extras, credentials=credentials, superuser=superuser))
+
+
+def _rehearsal_spec(spec: MigrationSpec, cluster: BackupContext, target: TargetDatabase) -> MigrationSpec:
+    """Return the spec with a command and variables that lead to the copy."""
+    app_secret = names.app_secret(cluster.name, names.password_sources(cluster.cluster_object))
+    variables = spec.env or ()
+    if cluster.is_sqlite and spec.command:
+        spec = spec.model_copy(update={"command": sqlite_rehearsal_command(spec.command, variables, app_secret)})
+    replaced_secret = "" if cluster.is_sqlite else app_secret
+    confined = rehearsal_variables(variables, replaced_secret, database=target.name, role=target.owner)
+    return spec.model_copy(update={"env": confined})
 
 
 def _rehearsal_job(
@@ -123,8 +136,8 @@ def backup_manifest(migration: Migration, run: Run) -> Object:
     annotations = {MIGRATION: metadata.name}
     if migration.spec.backup_method == "physical":
         spec |= {"method": "physical", "incremental": {"maxIncrements": max_increments(run)}}
-    if must_be_incremental(run):
-        annotations[INCREMENTAL_ONLY] = "true"
+        if must_be_incremental(run):
+            annotations[INCREMENTAL_ONLY] = "true"
     return backup_resource(metadata.namespace, backup_name(migration, run), spec, annotations)
 
 

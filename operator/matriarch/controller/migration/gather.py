@@ -16,6 +16,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus, is_stuck
 from matriarch.controller.migration import topology
+from matriarch.controller.migration.policies import awaited_policies, declares_policies
 from matriarch.controller.migration.status import read_run
 from matriarch.controller.migration.target import TargetDatabase, awaited_extensions, read_target, target_obstacle
 from matriarch.controller.operations import import_hold
@@ -29,6 +30,7 @@ from matriarch.decide.migration.revision import current_revision
 from matriarch.decide.objects import condition_of, has_ended, is_owned_by, parse_time, status_of
 from matriarch.decide.operations.holder import ALL, HIBERNATION, MIGRATION, RESTORE, Operation, find_holder, waiting_for
 from matriarch.decide.operations.resources import operations_of
+from matriarch.decide.releases import too_old_refusal
 from matriarch.decide.sqlite.backup import unsupported_option
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.migration_spec import MigrationResult
@@ -86,7 +88,7 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         run=run,
         backs_up=spec.backs_up,
         physical=spec.backup_method == "physical",
-        rehearses=bool(spec.rehearse),
+        rehearse=False if cluster.has_members else spec.rehearse,  # A copy has only one server.
         restores=spec.on_failure == "restore",
         stall_timeout=cluster.stall_timeout,
         restores_one_database=spec.restored_database is not None,
@@ -97,7 +99,9 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         or target_obstacle(spec, cluster, target)
         or await import_hold(env, metadata.namespace, spec.cluster, MIGRATION),
         awaited_extensions=awaited_extensions(target.resource),
+        declares_policies=declares_policies(target),
         failed_migrations=tuple(history.failed or ()) if history is not None else (),
+        rolled_back=tuple(history.rolled_back or ()) if history is not None else (),
         cluster_exists=cluster.cluster is not None,
         restoring=_interrupting_restore(holder, replacing, run),
         data_replaced=any("inPlace" in r["spec"] and is_changing_data(r) for r in others),
@@ -115,6 +119,9 @@ async def gather(migration: Migration, env: Env) -> Gathered:
         backup=backup_outcome(backup, cluster.backup_named(backup)),
         restore=_child(child_name(migration, run), cluster.restores),
     )
+    if run.step is MigrationStep.AWAIT_POLICIES:
+        awaited = await awaited_policies(env, cluster, target, has_failed=run.error is not None)
+        facts = replace(facts, awaited_policies=awaited)
     if run.step not in JOB_STEPS:
         return Gathered(facts, cluster, target)
     return await _with_job(facts, cluster, target, child_name(migration, run, run.step), env)
@@ -163,9 +170,11 @@ async def _with_job(
         job_has_pods=any(not has_ended(pod) and not is_stuck(pod, cluster.now) for pod in pods),
         result=job.result or unreadable,
         untouched=report is not None and report.untouched,
+        harmless=report is not None and report.harmless,
         pending=pending,
-        failed_migrations=report.history.failed if report and report.history else facts.failed_migrations,
     )
+    if report is not None and report.history is not None:
+        facts = replace(facts, failed_migrations=report.history.failed, rolled_back=report.history.rolled_back)
     return Gathered(facts, cluster, target, job, report)
 
 
@@ -223,6 +232,8 @@ def _obstacle(
         return waiting_for(holder, "ClusterNotReady")
     if cluster.cluster.is_replica:  # GitOps tools would otherwise wait until a promotion.
         return Verdict.ready(REPLICA_CLUSTER, f"{name} has the schema of its source. This runs once it is promoted.")
+    if (too_old := too_old_refusal(cluster.cluster_object)) is not None:  # Its backup could not be restored in place.
+        return too_old
     if not any(c.type == "Available" and c.status == "True" for c in cluster.cluster.status.conditions):
         return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {name} to accept writes.")
     return None

@@ -83,10 +83,12 @@ async def reconcile_migration(key: Key, env: Env) -> float | None:
     if has_advanced and gathered.job.manifest is not None:
         await expire_soon(env, gathered.job.manifest, _job_ttl(gathered.job.manifest, plan))
     if has_advanced:
+        if (database := gathered.target.resource) is not None and run is not None and run.step is MigrationStep.DEPLOY:
+            env.enqueue("Database", key.namespace, database.metadata.name)  # New tables may need its policies.
         return 0.0
     if plan.verdict.reason == OperationState.WAITING_FOR_STORE:
         return WAITING_POLL
-    if plan.run is not None and plan.run.step is not None:
+    if plan.run is not None and plan.run.step is not None and plan.verdict.readiness is not Readiness.STALLED:
         return STOPPED_POLL if _is_urgent(plan.run, env.now()) else RUNNING_POLL
     return WAITING_POLL if plan.verdict.readiness is Readiness.WORKING else IDLE_POLL
 
@@ -99,7 +101,8 @@ def _job_ttl(job: Object, plan: MigrationPlan) -> int:
 
 
 def _is_urgent(run: Run, now: datetime) -> bool:
-    is_polled = run.selector is not None and run.step in (MigrationStep.STOP_APPLICATION, MigrationStep.DEPLOY)
+    polled = (MigrationStep.STOP_APPLICATION, MigrationStep.DEPLOY, MigrationStep.AWAIT_POLICIES)
+    is_polled = run.selector is not None and run.step in polled
     return is_polled and run.step_started_at is not None and abs(now - run.step_started_at) < QUICK_STEP
 
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 
+import msgspec
+
 from matriarch.api.search import SearchIndex
-from matriarch.common.jsonclass import encode
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
 from matriarch.controller.migration.target import TargetDatabase
@@ -28,7 +29,7 @@ async def add_search_indexes(env: Env, job: Object, cluster: BackupContext, targ
                 columns=tuple(spec.columns or ()),
                 bypass_row_security=bool(spec.bypass_row_security),
             )
-            tables.append(encode(table))
+            tables.append(msgspec.to_builtins(table))
     if tables:
         container = job["spec"]["template"]["spec"]["containers"][0]
         container["env"].append({"name": SEARCH_INDEXES_VARIABLE, "value": escape_json(json.dumps(tables))})

@@ -6,12 +6,13 @@ from dataclasses import asdict, replace
 from datetime import datetime
 from typing import Any
 
+import msgspec
 from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel
 
 from matriarch.api.migration import MigrationRun
-from matriarch.common.jsonclass import encode
 from matriarch.common.text_limits import MAX_CONDITION_MESSAGE, MAX_STATUS_TEXT
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.migration.facts import MigrationFacts, MigrationPlan, MigrationStep, Run
@@ -56,13 +57,13 @@ def migration_status(
         status.pop("resolved", None)
     desired = readiness_conditions(plan.verdict)
     if plan.verdict.readiness is Readiness.STALLED:
-        desired.append(Condition("Failed", "True", plan.verdict.reason, plan.verdict.message))
+        desired.append(Condition(ConditionType.FAILED, "True", plan.verdict.reason, plan.verdict.message))
     if indexes := status.get("invalidIndexes"):
         message = (
             f"Queries cannot use these indexes: {', '.join(indexes)}. Correct what made them fail, such as duplicate "
             "values, and run REINDEX INDEX CONCURRENTLY on each."
         )
-        desired.append(Condition("IndexesValid", "False", "InvalidIndexes", message))
+        desired.append(Condition(ConditionType.INDEXES_VALID, "False", "InvalidIndexes", message))
     status |= common_status(resource, _phase(plan), desired, facts.now)
     return {key: value for key, value in status.items() if value not in (None, [])}
 
@@ -91,7 +92,7 @@ def _step_results(facts: MigrationFacts, run: Run, report: MigrationResult | Non
         fields["restore"] = facts.restore.name
     if report is None:
         return fields
-    reported = _camel_case(encode(report))
+    reported = _camel_case(msgspec.to_builtins(report))
     if run.step is MigrationStep.REHEARSE:
         return {**fields, "rehearsal": reported.get("timings"), "verifiedLossless": reported.get("verifiedLossless")}
     fields |= {key: reported.get(key) for key in ("history", "invalidIndexes")}
@@ -131,7 +132,7 @@ def _camel_case(fields: dict[str, Any]) -> Object:
     def convert(value: Any) -> Any:
         if isinstance(value, dict):
             return _camel_case(value)
-        if isinstance(value, list):
+        if isinstance(value, list | tuple):
             return [convert(item) for item in value]
         if isinstance(value, str):
             return str(value)[:MAX_CONDITION_MESSAGE]
@@ -140,5 +141,5 @@ def _camel_case(fields: dict[str, Any]) -> Object:
     return {
         to_camel(name): value if name == "selector" else convert(value)
         for name, value in fields.items()
-        if value is not None and value is not False and value != []
+        if value is not None and value is not False and value not in ([], ())
     }

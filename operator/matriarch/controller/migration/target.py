@@ -10,9 +10,8 @@ from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.database.availability import unsupported
 from matriarch.controller.database.spec import list_databases, managers
 from matriarch.controller.env import Env
-from matriarch.decide.database.libraries import restart_message
+from matriarch.decide.database.contents import extension_subject
 from matriarch.decide.verdict import Readiness, Verdict
-from matriarch.postgres.config.preload import EXTENSION_LIBRARIES
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +75,7 @@ def awaited_extensions(database: Database | None) -> str | None:
     status = database.status
     cause = _why_not_ready(database)
     if status.phase == Readiness.STALLED and status.observed_generation == database.metadata.generation:
-        missing = [name for name in missing if restart_message(EXTENSION_LIBRARIES.get(name, name)) in cause]
+        missing = [name for name in missing if extension_subject(name) in (status.waiting_for_restart or ())]
     if not missing:
         return None
     return f"Waiting for Database {database.metadata.name} to install {', '.join(missing)}. {cause}".strip()

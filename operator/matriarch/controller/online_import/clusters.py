@@ -7,11 +7,9 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.online_import import Import
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.database.availability import not_writable, unsupported
-from matriarch.controller.database.pooler import record_row_security, resets_sessions
 from matriarch.controller.database.spec import list_databases, managers
 from matriarch.controller.env import Env
 from matriarch.decide.online_import.holds import competing_import
-from matriarch.decide.security.pooler import ROW_SECURITY
 from matriarch.jobs.import_spec import PoolerPod
 from matriarch.kube.client import Object
 from matriarch.kube.listing import list_if_installed
@@ -72,14 +70,6 @@ async def _require_database(env: Env, cluster: DatabaseCluster, name: str) -> No
     if not any(condition.type == "Ready" and condition.status == "True" for condition in conditions):
         message = f"Waiting for a ready Database resource that creates {name} in {cluster.name}. See `kubectl get mdb`."
         raise Unavailable(message, reason="DatabaseMissing")
-
-
-async def inherit_session_reset(env: Env, clusters: dict[str, DatabaseCluster]) -> None:
-    """The source's policies arrive with its tables, so the target's pooler must keep tenants apart too."""
-    source = clusters.get("source")
-    target = clusters["target"]
-    if source and (ROW_SECURITY in source.metadata.annotations or await resets_sessions(source, env)):
-        await record_row_security(env, {"metadata": target.metadata.model_dump()})
 
 
 async def pooler_pods(env: Env, resource: Import) -> tuple[PoolerPod, ...]:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 
+import msgspec
+
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.online_import import Import
 from matriarch.common import pki
-from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.cluster.objects.drift import comparable, is_subset
 from matriarch.controller.env import Env
@@ -32,7 +33,7 @@ class ImportObjects:
 
     async def read_report(self) -> Report | None:
         with suppress(KeyError, ValueError):
-            return from_document(Report, json.loads((await self._get_owned("ConfigMap") or {})["data"][REPORT_KEY]))
+            return msgspec.json.decode((await self._get_owned("ConfigMap") or {})["data"][REPORT_KEY], type=Report)
         return None
 
     async def apply_worker(self, clusters: dict[str, DatabaseCluster], request: Request) -> None:
@@ -41,7 +42,7 @@ class ImportObjects:
         stored = None
         target = clusters["target"]
         with suppress(ValueError):
-            stored = from_document(Config, json.loads(pki.text(await self._get_owned("Secret"), CONFIG_KEY)))
+            stored = msgspec.json.decode(pki.text(await self._get_owned("Secret"), CONFIG_KEY), type=Config)
         files = {CONFIG_KEY: _json(await credentials.config(stored)), REQUEST_KEY: _json(request)}
         for side, cluster in clusters.items():
             if cluster.spec.pooler is not None:
@@ -104,4 +105,4 @@ class ImportObjects:
 
 
 def _json(value: object) -> str:
-    return json.dumps(to_document(value), sort_keys=True)
+    return json.dumps(msgspec.to_builtins(value), sort_keys=True)

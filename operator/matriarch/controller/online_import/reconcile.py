@@ -99,7 +99,6 @@ async def _run_worker(env: Env, manifest: Object, resource: Import, request: Req
         both = await clusters.read_clusters(env, resource)
         if not has_finalizer(manifest, FINALIZER):
             await clusters.admit(env, manifest, both)
-            await clusters.inherit_session_reset(env, both)
             await set_finalizer(env, manifest, FINALIZER, present=True)
         await ImportObjects(env, resource).apply_worker(both, request)
     except (Refused, Unavailable) as error:

@@ -4,8 +4,8 @@ The agents read the setting from their ConfigMap. It is derived from the current
 allowed again as soon as a Restore fails or is deleted. This runs first in the cluster's reconcile, so that no other
 problem with the cluster can keep clients locked out.
 
-A new cluster that loads a logical backup for `bootstrap.fromStore` stays closed even if its Restore fails: it is empty.
-Any other new cluster is closed only if a DatabaseRole is deleted during its Restore; see `deleted_roles.py`.
+A new cluster that loads a logical backup stays closed even if its Restore fails, because it is empty. After a physical
+Restore, it is closed only if a DatabaseRole was deleted meanwhile; see `deleted_roles.py`.
 """
 
 from __future__ import annotations

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from matriarch.api.restore import CheckedBackup
+from matriarch.controller.backup import encryption_key
 from matriarch.controller.backup.store_probe import run_probe
+from matriarch.controller.bootstrap.initial_restore import create_or_adopt
 from matriarch.controller.bootstrap.state import BOOTSTRAP_OF
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent, create_job
@@ -11,7 +13,8 @@ from matriarch.controller.restore import application, credentials, live_jobs, ph
 from matriarch.controller.restore.cache import empty_cache
 from matriarch.controller.restore.deleted_roles import with_deleted_roles
 from matriarch.controller.restore.jobs import RestoreJobs
-from matriarch.controller.restore.new_cluster import new_cluster_manifest
+from matriarch.controller.restore.new_cluster import hold_jobs, new_cluster_manifest
+from matriarch.controller.restore.rebuild import is_rebuild
 from matriarch.controller.restore.view import RestoreView
 from matriarch.decide.backup.chain import MAX_CHAIN_LENGTH, NEW_CHAIN_AFTER
 from matriarch.decide.restore.facts import RestorePlan
@@ -32,7 +35,16 @@ async def create_cluster(env: Env, view: RestoreView, plan: RestorePlan) -> None
     if not plan.create_cluster or restore.metadata.labels.keys() & {PARENT_LABEL, BOOTSTRAP_OF}:
         return
     checked = restore.status.checked or CheckedBackup()
-    await create_if_absent(env, new_cluster_manifest(restore, view.source.cluster, checked, physical=view.is_physical))
+    manifest = new_cluster_manifest(restore, view.source.cluster, checked, physical=view.is_physical)
+    await encryption_key.inherit(env.kube, manifest, view.source.cluster, view.source.place)
+    await create_or_adopt(env, hold_jobs(manifest, restore, is_rebuild=await _is_rebuild(env, view)))
+
+
+async def _is_rebuild(env: Env, view: RestoreView) -> bool:
+    source = view.source.identity
+    if source is None or (view.restore.spec.source.store is not None and source.system_identifier is None):
+        return False  # The folder is not a cluster's, so its server may still run.
+    return await is_rebuild(env, view.restore, source.namespace, source.name)
 
 
 async def stop_application(env: Env, view: RestoreView, plan: RestorePlan) -> None:

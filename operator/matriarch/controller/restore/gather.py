@@ -21,22 +21,29 @@ from matriarch.controller.backup.context import (
     is_finished,
 )
 from matriarch.controller.backup.store_probe import read_probe
-from matriarch.controller.bootstrap.state import AWAITING_DATA, BOOTSTRAP_OF, awaited_restore, is_searching
+from matriarch.controller.bootstrap.state import (
+    AWAITING_DATA,
+    BOOTSTRAP_OF,
+    awaited_restore,
+    is_searching,
+    waits_for_any_restore,
+)
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import lifecycle, run_once
 from matriarch.controller.operations import import_hold
 from matriarch.controller.restore import application, physical, recovery_target, selection
 from matriarch.controller.restore import source as restore_source
-from matriarch.controller.restore.new_cluster import RESTORED_BY
+from matriarch.controller.restore.new_cluster import RESTORED_BY, new_cluster_image
 from matriarch.controller.restore.source import RestoreSourceState, source_of, started_as_physical
 from matriarch.controller.restore.view import RestoreView
-from matriarch.controller.sqlite import litestream_restore
+from matriarch.controller.sqlite import shipped_restore
 from matriarch.controller.sqlite.restore import read_sqlite_facts
 from matriarch.decide.backup.outcome import backup_outcome
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.operations.holder import LIVE_RESTORE, RESTORE, Operation
 from matriarch.decide.operations.resources import parent_migration
+from matriarch.decide.releases import inherited_image_refusal, too_old_refusal
 from matriarch.decide.restore import refusals
 from matriarch.decide.restore.facts import STEPS, Mode, RestoreFacts, RestoreStep, StepJob, StepState, TargetFacts
 from matriarch.decide.restore.safety_backups import safety_backups
@@ -139,6 +146,7 @@ async def read_prerequisites(env: Env, view: RestoreView) -> None:
         verdict = verdict or _check_in_place(context, skip_safety=view.facts.skip_safety)
     verdict = (
         run_once.detect_recreation(view.resource)
+        or _image_refusal(view, env)
         or await _import_refusal(context, view.facts.mode, env)
         or await selection.refusal(view.restore, context, source, env)
         or verdict
@@ -185,7 +193,7 @@ async def ask_source_wal(env: Env, view: RestoreView) -> None:
 async def ask_source_shipping(env: Env, view: RestoreView) -> None:
     """Before SQLite's shipped changes are checked, ask the source how far it has shipped."""
     if view.source.shipped and view.facts.work.job is None:
-        shipped_until, unsettled = await litestream_restore.ask_source(env, view.restore, view.source)
+        shipped_until, unsettled = await shipped_restore.ask_source(env, view.restore, view.source)
         view.source = replace(view.source, shipped_until=shipped_until)
         view.facts = replace(view.facts, unsettled=unsettled)
 
@@ -216,7 +224,7 @@ async def read_instances(env: Env, view: RestoreView) -> None:
     if (hold := view.facts.hold) is None:
         return
     pods = await physical.read_pods(env, view.context, hold.instance, ask=True)
-    view.facts = replace(view.facts, unaware=pods.old, client_access=pods.client_access, room=pods.room)
+    view.facts = replace(view.facts, client_access=pods.client_access, room=pods.room)
 
 
 async def read_stopping_instances(env: Env, view: RestoreView) -> None:
@@ -226,10 +234,8 @@ async def read_stopping_instances(env: Env, view: RestoreView) -> None:
         return
     pods = await physical.read_pods(env, view.context, hold.instance, ask=hold.restore != view.facts.uid)
     # With `skipSafetyBackup` the cluster may be broken, so the Restore does not wait for unresponsive agents.
-    unaware = pods.old if view.facts.skip_safety else (*pods.old, *pods.silent)
-    view.facts = replace(
-        view.facts, pods=pods.there, stopping_since=pods.stopping_since, unaware=unaware, room=pods.room
-    )
+    silent = () if view.facts.skip_safety else pods.silent
+    view.facts = replace(view.facts, pods=pods.there, stopping_since=pods.stopping_since, silent=silent, room=pods.room)
 
 
 async def read_workloads(env: Env, view: RestoreView) -> None:
@@ -274,6 +280,17 @@ def _confirmed_cluster(restore: Restore) -> str | None:
     return restore.spec.in_place.confirm.partition("/")[0] if restore.spec.in_place else None
 
 
+def _image_refusal(view: RestoreView, env: Env) -> Verdict | None:
+    """Restored tables and the preview of an undo replace nothing, so an old image does not rule them out."""
+    spec = view.restore.spec
+    if view.facts.mode.in_place or (spec.undo is not None and spec.undo.confirm is not None):
+        return too_old_refusal(view.context.cluster_object)
+    if view.context.cluster is not None or view.source.cluster is None:
+        return None
+    image = new_cluster_image(view.restore, view.source.cluster, env.settings)
+    return inherited_image_refusal(view.source.cluster.model_dump(by_alias=True, exclude_none=True), image)
+
+
 async def _import_refusal(context: BackupContext, mode: Mode, env: Env) -> Verdict | None:
     if mode.creates_cluster:
         return None
@@ -312,9 +329,12 @@ def _target(restore: Restore, context: BackupContext) -> TargetFacts | None:
         return None
     if restore.metadata.labels.get(BOOTSTRAP_OF) == context.cluster.metadata.uid and is_searching(context.cluster):
         return None  # the cluster has no Lease or volume yet, and becomes the target once the backup is checked
-    _, awaited = awaited_restore(context.cluster) or ("", "")
     metadata = context.cluster.metadata
     status = context.cluster.status
+    is_unclaimed = metadata.annotations.get(RESTORED_BY) != restore.metadata.uid
+    if context.is_sqlite and is_unclaimed and waits_for_any_restore(context.cluster):
+        return None
+    _, awaited = awaited_restore(context.cluster) or ("", "")
     available = any(
         c.type == "Available"
         and (c.status == "True" or (c.reason == AWAITING_DATA and awaited == restore.metadata.uid))
@@ -326,6 +346,8 @@ def _target(restore: Restore, context: BackupContext) -> TargetFacts | None:
         ready=available and status.system_identifier is not None,
         made_by=awaited or metadata.annotations.get(RESTORED_BY),
         system=status.system_identifier,
+        waited_for=status.bootstrap.restore_uid if status.bootstrap is not None else None,
+        still_waits=bool(awaited) or any((c.type, c.reason) == ("Ready", "Restoring") for c in status.conditions),
     )
 
 

@@ -12,7 +12,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import identity, job_template, memory_limit
 from matriarch.controller.restore.physical import recovery_target_of, source_wal_of
 from matriarch.controller.restore.source import RestoreSourceState
-from matriarch.controller.sqlite import litestream_restore
+from matriarch.controller.sqlite import shipped_restore
 from matriarch.decide.backup.memory import restore_memory
 from matriarch.decide.ha import lease_codec
 from matriarch.jobs.live_spec import UndoTask
@@ -74,7 +74,7 @@ class RestoreJobs:
                 written=source_wal_of(restore),
             )
         else:
-            shipped = litestream_restore.target(restore, source) if source.shipped else None
+            shipped = shipped_restore.target(restore, source) if source.shipped else None
             task = VerifyTask(backup=source.backup, method="logical", shipped=shipped)
         template = self.template(task)
         as_new = _with_new_cluster_settings(template, restore, source)
@@ -96,7 +96,7 @@ class RestoreJobs:
             databases=(spec.database,) if spec.database else (),
             renamed={"postgres": into} if (into := spec.target.postgres_tables_into) else None,
             manifest_sha256=(status.checked or CheckedBackup()).manifest_sha256 or source.manifest_sha256,
-            shipped=litestream_restore.verified_target(self.restore, source) if source.shipped else None,
+            shipped=shipped_restore.verified_target(self.restore, source) if source.shipped else None,
         )
         return self.template(task, ServerSpec(hosts=(self.primary,), user="postgres", prefer="primary"))
 

@@ -19,7 +19,7 @@ from matriarch.controller.restore import credentials, physical
 from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.schedule.drill_job import LOGICAL_SPACE_FACTOR, PHYSICAL_SPACE_FACTOR, WAL_HEADROOM_BYTES
-from matriarch.controller.sqlite import litestream_restore
+from matriarch.controller.sqlite import shipped_restore
 from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.spec import TablesTask
 from matriarch.kube.client import Object
@@ -93,7 +93,7 @@ async def _tables_task(env: Env, restore: Restore, context: BackupContext, sourc
         manifest_sha256=(status.checked or CheckedBackup()).manifest_sha256 or source.manifest_sha256,
     )
     if context.is_sqlite:
-        return replace(task, shipped=litestream_restore.verified_target(restore, source) if source.shipped else None)
+        return replace(task, shipped=shipped_restore.verified_target(restore, source) if source.shipped else None)
     pods = await physical.read_pods(env, context, context.cluster.status.primary or "", ask=True)
     return replace(
         task,

@@ -43,6 +43,8 @@ LOGICAL_INTO_NEW_CLUSTER = {
     RestoreStep.CREATE: Step(action=execute.create_cluster),
     RestoreStep.READY: Step(),
     RestoreStep.RESTORE: Step(reads=(read_job,), action=execute.load_backup),
+    # The cluster refuses clients until it sees that the previous step is done (`bootstrap/initial_restore.py`).
+    RestoreStep.OPEN: Step(reads=(read_instances,)),
 }
 
 LOGICAL_IN_PLACE = {

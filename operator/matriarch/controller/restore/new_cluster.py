@@ -13,11 +13,11 @@ from matriarch.api.model import refusals
 from matriarch.api.restore import CheckedBackup, Overrides, Restore
 from matriarch.common.errors import Refused
 from matriarch.common.units import quantity
-from matriarch.controller.database.libraries import extension_uses
+from matriarch.controller.images import default_image
+from matriarch.controller.settings import Settings
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
 from matriarch.decide.restore.refusals import major
-from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS, describe_jobs
-from matriarch.decide.security.pooler import ROW_SECURITY
+from matriarch.decide.restore.scheduled_jobs import RESTORED_FROM, hold_parameters
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.kube.client import Object
 from matriarch.postgres.config.parameters import validate
@@ -28,7 +28,6 @@ from matriarch.resources.members import NEEDS_CITUS_IMAGE, PARENT_LABEL
 
 RESTORED_BY = "matriarch.dev/restored-by"
 """The annotation with the uid of the Restore that created a cluster. A Restore into a new cluster requires it."""
-RESTORED_FROM = "matriarch.dev/restored-from"
 
 _PRELOAD = "shared_preload_libraries"
 _MIB = 1024**2
@@ -77,19 +76,16 @@ def new_cluster_manifest(
         spec["bootstrap"] = bootstrap
     if not sqlite:
         _adapt_replication(spec, restore.spec.target.cluster)
-        if restore.spec.target.hold_scheduled_jobs:
-            spec["parameters"] = {**spec.get("parameters", {}), **HOLD_PARAMETERS}
 
     annotations = {
         RESTORED_BY: restore.metadata.uid,
         RESTORED_FROM: restore.status.backup_name or restore.status.location or "",
     }
-    preloaded_for = source.metadata.annotations.get(PRELOADED_FOR) if source else PRELOADED_FOR_UNKNOWN
+    without_source = PRELOADED_FOR_UNKNOWN if physical else None  # the check lists a logical backup's extensions
+    preloaded_for = source.metadata.annotations.get(PRELOADED_FOR) if source else without_source
     preloaded_for = checked.preloaded_for or preloaded_for
     if preloaded_for and not sqlite:
         annotations[PRELOADED_FOR] = preloaded_for
-    if source is not None and ROW_SECURITY in source.metadata.annotations:
-        annotations[ROW_SECURITY] = "true"
     if physical:
         _check_volume_size(spec, checked)
         annotations[names.FILLED_BY] = f"{restore.metadata.name}/{restore.metadata.uid}"
@@ -106,11 +102,26 @@ def new_cluster_manifest(
     }
 
 
-def scheduled_jobs_note(cluster: DatabaseCluster) -> str:
-    """Return whether scheduled jobs run in a restored cluster, as a message. It is empty if there is no scheduler."""
-    unknown = cluster.metadata.annotations.get(PRELOADED_FOR) == PRELOADED_FOR_UNKNOWN
-    extensions = None if unknown else {use.extension for use in extension_uses(cluster, ())}
-    return describe_jobs(cluster.metadata.name, extensions, cluster.spec.parameters or {})
+def new_cluster_image(restore: Restore, source: DatabaseCluster, settings: Settings) -> str | None:
+    """Return the image that the new cluster would run."""
+    overrides = restore.spec.target.overrides
+    if image := (overrides.image if overrides is not None else None) or source.spec.image:
+        return image
+    is_detached = PARENT_LABEL not in restore.metadata.labels
+    if is_detached and NEEDS_CITUS_IMAGE in source.metadata.annotations and source.status.effective is not None:
+        return source.status.effective.image  # as in `_base`
+    return default_image(settings, source.model_dump(by_alias=True, exclude_none=True), str(source.spec.version))
+
+
+def hold_jobs(cluster: Object, restore: Restore, *, is_rebuild: bool) -> Object:
+    """Return the manifest of a new cluster, with the parameters that hold its scheduled jobs if they must not run."""
+    target = restore.spec.target
+    spec = cluster["spec"]
+    overridden = (target.overrides.parameters if target.overrides is not None else None) or {}
+    hold = hold_parameters(cluster, target.hold_scheduled_jobs, overridden, is_rebuild=is_rebuild)
+    if not hold or spec.get("engine") == "sqlite":
+        return cluster
+    return {**cluster, "spec": {**spec, "parameters": {**spec.get("parameters", {}), **hold}}}
 
 
 def _set_version(spec: dict[str, Any], version: str) -> None:

@@ -138,13 +138,12 @@ async def suspend(env: Env, context: BackupContext, restore: Restore, instance: 
 class Pods:
     """The Pods of a cluster's instances, and what their agents report.
 
-    `old` lists the agents that are too old to block clients for a Restore, and `silent` those that did not respond.
+    `silent` lists the agents that did not respond.
     `room` is the free space in bytes on the volume to restore onto.
     """
 
     there: tuple[str, ...] = ()
     stopping_since: datetime | None = None
-    old: tuple[str, ...] = ()
     silent: tuple[str, ...] = ()
     room: int | None = None
     client_access: Mapping[str, ClientAccess] = field(default_factory=dict)
@@ -160,13 +159,11 @@ async def read_pods(env: Env, context: BackupContext, instance: str, *, ask: boo
     queried = pods if ask else {}
     responses = await asyncio.gather(*(_ask(env, context, pod) for pod in queried.values()))
     statuses = {name: status for name, status in zip(queried, responses, strict=True) if status is not None}
-    # Older agents do not report `closed_by`.
-    client_access = {name: _parse_client_access(status) for name, status in statuses.items() if "closed_by" in status}
+    client_access = {name: _parse_client_access(status) for name, status in statuses.items()}
     disk = statuses.get(instance, {}).get("disk") or {}
     return Pods(
         there=tuple(sorted(pods)),
         stopping_since=stopping_since,
-        old=tuple(sorted(statuses.keys() - client_access.keys())),
         silent=tuple(sorted(queried.keys() - statuses.keys())),
         room=int(disk["free_bytes"]) if disk.get("total_bytes") else None,
         client_access=client_access,
@@ -176,7 +173,7 @@ async def read_pods(env: Env, context: BackupContext, instance: str, *, ask: boo
 def _parse_client_access(response: Mapping[str, Any]) -> ClientAccess:
     requested_by = str(response.get("told_closed_by") or "")
     return ClientAccess(
-        requested_by=requested_by, closed_by=str(response["closed_by"]), lets_in=bool(response.get("lets_in"))
+        requested_by=requested_by, closed_by=str(response.get("closed_by") or ""), lets_in=bool(response.get("lets_in"))
     )
 
 

@@ -23,7 +23,6 @@ from matriarch.controller.restore import application, credentials
 from matriarch.controller.restore.deleted_roles import disable_late_deletions
 from matriarch.controller.restore.gather import read_restore
 from matriarch.controller.restore.modes import SEQUENCES, Step
-from matriarch.controller.restore.new_cluster import scheduled_jobs_note
 from matriarch.controller.restore.status import restore_status
 from matriarch.controller.restore.view import RestoreView
 from matriarch.controller.sqlite.restore import release_volume
@@ -35,6 +34,7 @@ from matriarch.decide.restore import later_writes
 from matriarch.decide.restore.cache import cache_timeout_warning
 from matriarch.decide.restore.facts import RestorePlan
 from matriarch.decide.restore.plan import plan_restore
+from matriarch.decide.restore.scheduled_jobs import describe_jobs
 from matriarch.kube.client import Object
 
 
@@ -128,9 +128,9 @@ def _scheduled_jobs(view: RestoreView) -> str:
     """Return the note on scheduled jobs, once this Restore has created a copy of a cluster."""
     restore = view.restore
     is_copy = view.facts.mode.creates_cluster and BOOTSTRAP_OF not in restore.metadata.labels
-    if not is_copy or not restore.status.target_uid or view.context.cluster is None:
+    if not is_copy or not restore.status.target_uid or view.context.cluster_object is None:
         return ""
-    return scheduled_jobs_note(view.context.cluster)
+    return describe_jobs(view.context.cluster_object)
 
 
 def _step_states(status: RestoreStatus) -> list[str]:

@@ -12,7 +12,7 @@ from matriarch.decide.database.libraries import ExtensionUse, encode_uses
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.jobs import result
-from matriarch.jobs.litestream import ShippedResult
+from matriarch.jobs.shipping_spec import ShippedResult
 
 
 def reported_fields(restore: Restore, report: result.Result) -> RestoreStatus:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from matriarch.api.backup.spec import Backup
 from matriarch.api.backup.stores import BackupStore, source_store
-from matriarch.api.cluster.defaults import fill
+from matriarch.api.cluster.defaults import fill, shipping_settings
 from matriarch.api.cluster.spec import DatabaseCluster
-from matriarch.api.restore import RecoveryTarget, Restore
+from matriarch.api.restore import Restore
+from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup.status import file_count, restored_size
@@ -22,21 +23,30 @@ from matriarch.controller.backup.store import (
     with_archive_keys,
 )
 from matriarch.controller.env import Env
-from matriarch.controller.sqlite.litestream import shipping_location
-from matriarch.decide.backup.emptied_cluster import emptying_of
-from matriarch.decide.backup.outcome import can_attempt_restore, is_good_backup
+from matriarch.controller.sqlite.shipping import shipping_location
+from matriarch.decide.backup.choice import (
+    DATA_REPLACED,
+    FOUND_BY_REPLAY,
+    SourceCluster,
+    choose_backup,
+    parse_target,
+)
+from matriarch.decide.backup.record import (
+    SCHEDULE_LABEL,
+    BackupRecord,
+    newest_backup,
+    parse_backups,
+)
 from matriarch.decide.jobs import Phase
-from matriarch.decide.objects import labels_of, parse_time, status_of
+from matriarch.decide.objects import status_of
 from matriarch.decide.restore import refusals
 from matriarch.decide.restore.facts import RestoreStep, StepState
+from matriarch.decide.restore.pitr import Target
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
-from matriarch.jobs.litestream import ShippingMethod
-from matriarch.kube.client import Object
+from matriarch.jobs.shipping_spec import ShippingMethod
 from matriarch.kube.listing import backups_of
-from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import spec as repository_spec
-from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.jobs.job import job_name
 
 SOURCE_MEMBER = "matriarch.dev/source-member"
@@ -115,25 +125,18 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
 
 
 async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSourceState:
-    """Choose the backup for a Restore whose source is a BackupSchedule.
-
-    This is the newest good Backup or, with a recovery target, the newest physical one that finished before the target.
-    Once a backup has been checked, the choice is final.
-
-    If no Backup is known to precede the target, the Job chooses among all backups in the newest one's location. Only
-    the store's manifests and WAL can locate a transaction or a restore point, and the store keeps backups longer than
-    their Backup resources exist.
-    """
+    """Choose the backup for a Restore whose source is a BackupSchedule. Once it is checked, the choice is final."""
     namespace = restore.metadata.namespace
-    listed = await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name})
-    backups = [backup for backup in listed if _is_candidate(backup)]
-    if checked := _already_chosen(restore, backups):  # even if the schedule has been changed since
-        return await _choose_scheduled(restore, name, checked, env)
+    listed = parse_backups(await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name}))
+    backups = [backup for backup in listed if backup.can_attempt_restore]
+    # This holds even if the schedule has been changed since.
+    if checked := newest_backup(backup for backup in backups if backup.file == restore.status.backup_name):
+        return await _from_backup(restore, checked.name, env)
 
     schedule = await env.kube.get("BackupSchedule", namespace, name)
-    clusters = {backup["spec"]["cluster"] for backup in backups}
+    clusters = {backup.cluster for backup in backups}
     if schedule is not None:  # the schedule may have pointed at another cluster before
-        backups = [backup for backup in backups if backup["spec"]["cluster"] == schedule["spec"]["cluster"]]
+        backups = [backup for backup in backups if backup.cluster == schedule["spec"]["cluster"]]
     elif not backups:
         return _missing_backup(
             f"There is no BackupSchedule {name} in this namespace, and no good Backup from it. Create it, "
@@ -144,123 +147,75 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
             f"BackupSchedule {name} no longer exists, and its Backups belong to several clusters "
             f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
         )
-    if restore.spec.recovery_target is None:  # A drill may have failed on WAL that lies after a recovery target.
-        backups = [backup for backup in backups if is_good_backup(backup)] or backups
     return await _choose_scheduled(restore, name, backups, env)
 
 
-async def _choose_scheduled(restore: Restore, name: str, backups: list[Object], env: Env) -> RestoreSourceState:
-    """Choose among the Backups of the schedule `name`, or leave the choice to the Job."""
-    target = restore.spec.recovery_target
-    if target is not None and backups and all(is_sqlite_backup(b["status"].get("backupName")) for b in backups):
-        return await _from_backup(restore, _last_finished(backups)["metadata"]["name"], env)
+async def _choose_scheduled(restore: Restore, name: str, backups: list[BackupRecord], env: Env) -> RestoreSourceState:
+    """Choose among the Backups of the schedule `name`.
 
-    physical = started_as_physical(restore)
-    has_started = physical is not None
-    if not has_started and target is not None:
-        physical = True
-    suitable = [backup for backup in backups if physical is None or _is_physical(backup) == physical]
-    if backups and not suitable and not has_started:
+    If no good Backup is known to precede the target, the Job chooses among all backups in the newest one's location.
+    Only the store's manifests and WAL can locate a transaction or a restore point, and the store keeps backups longer
+    than their Backup resources exist.
+    """
+    has_target = restore.spec.recovery_target is not None
+    newest = newest_backup(backups)
+    if newest is not None and has_target and newest.is_sqlite:  # Shipped changes have no name to check.
+        return await _from_backup(restore, newest.name, env)
+    if has_target or restore.spec.undo is not None:
+        backups = [backup for backup in backups if backup.is_physical]
+    if newest is not None and has_target and not backups and restore.status.backup_name is None:
         message = (
             f"BackupSchedule {name} takes logical Backups, and point-in-time recovery needs a physical one. "
             f"{refusals.WITHOUT_PHYSICAL}"
         )
         return RestoreSourceState(verdict=Verdict.stalled("LogicalBackup", message), physical=True)
 
-    chosen = restore.status.backup_name
-    preceding = _preceding_target(restore, suitable) if chosen is None else _already_chosen(restore, backups)
-    job_chooses = not preceding and target is not None
-    candidates = suitable if job_chooses else preceding
-    if not candidates:
-        return _missing_backup(
-            f"BackupSchedule {name} has no good Backup of its cluster. Name a Backup or a store in a new Restore."
-        )
-    newest = _last_finished(candidates)
-    source = await _from_backup(restore, newest["metadata"]["name"], env)
+    newest = newest_backup(backups)
+    missing = f"BackupSchedule {name} has no good Backup of its cluster. Name a Backup or a store in a new Restore."
+    if newest is None:
+        return _missing_backup(missing)
+    chosen = None
+    try:
+        if restore.status.backup_name is None:
+            chosen = await _choose(restore, backups, env)
+    except Refused as refusal:
+        if refusal.reason in (Reason.BACKUP_AMBIGUOUS, DATA_REPLACED):
+            source = await _from_backup(restore, newest.name, env)
+            verdict = Verdict.stalled(refusal.reason, f"{refusal} Use source.backup in a new Restore.")
+            return replace(source, verdict=source.verdict or verdict)
+    if chosen is not None:
+        return await _from_backup(restore, chosen.name, env)
+    if not has_target:
+        return _missing_backup(missing)
+    # The Job may choose a different backup, so the size is unknown until the check reports it.
+    source = await _from_backup(restore, newest.name, env)
+    return replace(source, backup=restore.status.backup_name or "latest", manifest_sha256=None, size=0)
 
-    # A time is either before or after a Restore that replaced the data. LSNs and transaction IDs are ambiguous, because
-    # they are reused after such a Restore.
-    is_ambiguous = target is not None and target.time is None and target.to != "immediate"
-    if source.verdict is None and not has_started and is_ambiguous:
-        source = replace(source, verdict=_replaced_since(newest, source.cluster))
-    if source.verdict is None and chosen is None and target is None and not source.physical:
-        source = replace(source, verdict=await _emptied(newest, env))
-    if job_chooses:  # It may choose a different backup, so the size is unknown until the check reports it.
-        return replace(source, backup=chosen or "latest", manifest_sha256=None, size=0)
-    return source
 
-
-async def _emptied(newest: Object, env: Env) -> Verdict | None:
-    """Only the user knows whether the rows were lost or deleted."""
-    backups = await backups_of(env.kube, newest["metadata"]["namespace"], newest["spec"]["cluster"])
-    if (emptying := emptying_of(newest, backups)) is None:
+async def _choose(restore: Restore, backups: list[BackupRecord], env: Env) -> BackupRecord | None:
+    """Return None if the Job knows better, or must explain an invalid target. Raises Refused."""
+    namespace = restore.metadata.namespace
+    cluster = backups[0].cluster
+    target = target_of(restore)
+    if target is None and restore.spec.recovery_target is not None:
         return None
-    message = f"{emptying.message} Choose one with source.backup in a new Restore."
-    return Verdict.stalled(Reason.BACKUP_AMBIGUOUS, message)
-
-
-def _already_chosen(restore: Restore, backups: list[Object]) -> list[Object]:
-    chosen = restore.status.backup_name
-    return [backup for backup in backups if chosen is not None and backup["status"].get("backupName") == chosen]
-
-
-def _preceding_target(restore: Restore, backups: list[Object]) -> list[Object]:
-    target = restore.spec.recovery_target
-    preceding = [backup for backup in backups if ended_before(backup, target)]
-    stops_at_backup = target is None or target.to == "immediate"
-    if stops_at_backup and (restore.spec.in_place or restore.spec.tables):
+    if (target is None or target.kind == "immediate") and (restore.spec.in_place or restore.spec.tables):
         # A backup that finished after the Restore was created may contain the damage that it is meant to undo.
-        created_at = restore.metadata.creation_timestamp
-        return [backup for backup in preceding if backup["status"]["finishedAt"] <= created_at] or preceding
-    return preceding
+        created_at = datetime.fromisoformat(restore.metadata.creation_timestamp)
+        backups = [b for b in backups if b.is_good and b.finished_at and b.finished_at <= created_at] or backups
+    present = SourceCluster.parse(await env.kube.get("DatabaseCluster", namespace, cluster))
+    history = parse_backups(await backups_of(env.kube, namespace, cluster)) if target is None else None
+    chosen = choose_backup(backups, target, present, history=history)
+    return None if target is not None and target.kind in FOUND_BY_REPLAY else chosen
 
 
-def _last_finished(backups: list[Object]) -> Object:
-    return max(backups, key=lambda backup: (backup["status"]["finishedAt"], backup["metadata"]["name"]))
+def target_of(restore: Restore) -> Target | None:
+    requested = restore.spec.recovery_target
+    return parse_target(requested.model_dump(exclude_none=True)) if requested is not None else None
 
 
 def _missing_backup(message: str) -> RestoreSourceState:
     return RestoreSourceState(verdict=Verdict.working("MissingBackup", message), physical=True)
-
-
-def _replaced_since(backup: Object, cluster: DatabaseCluster | None) -> Verdict | None:
-    """Return a `DataReplaced` verdict if the cluster's data was replaced after this Backup.
-
-    After a physical in-place Restore, the Backup's WAL leads to the state that was abandoned. If the cluster no longer
-    exists, that state is the newest available and is accepted.
-    """
-    name = backup["metadata"]["name"]
-    was = backup["status"].get("systemIdentifier")
-    if cluster is None or None in (was, cluster.status.system_identifier) or was == cluster.status.system_identifier:
-        return None
-    created_at = parse_time(cluster.metadata.creation_timestamp)
-    ended = parse_time(backup["status"].get("finishedAt"))
-    if created_at is not None and ended is not None and ended < created_at:
-        return None  # the cluster was recreated, so this is the newest backup of the lost data
-    message = (
-        f"The data of DatabaseCluster {cluster.metadata.name} was replaced after Backup {name}, the "
-        "schedule's newest suitable one, so this Restore would bring back the old data. In a new Restore, "
-        f"name a later physical Backup, or name {name} if you want the old data."
-    )
-    return Verdict.stalled("DataReplaced", message)
-
-
-def ended_before(backup: Object, desired: RecoveryTarget | None) -> bool:
-    """Return whether the Backup's status shows that it finished before the recovery target.
-
-    This is always false for a transaction ID or a restore point.
-    """
-    status = backup["status"]
-    if desired is None or desired.to is not None:
-        return True
-    if desired.time is not None:
-        try:
-            moment = datetime.fromisoformat(desired.time)
-        except ValueError:  # a date such as June 31, which the check rejects
-            return False
-        # The time in the status is truncated to whole seconds.
-        return datetime.fromisoformat(status["finishedAt"]) + timedelta(seconds=1) <= moment
-    return desired.lsn is not None and parse_lsn(status.get("lsn") or "0/0") <= parse_lsn(desired.lsn)
 
 
 def started_as_physical(restore: Restore) -> bool | None:
@@ -283,16 +238,13 @@ async def wait_for_retention(source: RestoreSourceState, namespace: str, env: En
     """
     if source.backup is None or source.backup == "latest":
         return None
-    backups = [b for b in await env.kube.list("Backup", namespace) if _is_candidate(b)]
-    chosen = next((b for b in backups if b["status"].get("backupName") == source.backup), None)
-    name = labels_of(chosen).get(SCHEDULE_LABEL) if chosen is not None else None
-    schedule = await env.kube.get("BackupSchedule", namespace, name) if name is not None else None
-    if schedule is None:
+    backups = [b for b in parse_backups(await env.kube.list("Backup", namespace)) if b.can_attempt_restore]
+    chosen = next((b for b in backups if b.file == source.backup), None)
+    name = chosen.schedule if chosen is not None else ""
+    schedule = await env.kube.get("BackupSchedule", namespace, name) if name else None
+    if schedule is None or newest_backup(b for b in backups if b.schedule == name) is chosen:
         return None
-    its = [b for b in backups if labels_of(b).get(SCHEDULE_LABEL) == name]
     at_work = status_of(schedule).get("retention") or {}
-    if max(its, key=lambda b: str(b["status"]["finishedAt"])) is chosen:
-        return None
     if not at_work.get("after") or at_work.get("finishedAt"):
         return None
     job = await env.kube.get("Job", namespace, job_name(schedule["spec"]["cluster"], "retain", at_work["after"], 1))
@@ -300,14 +252,6 @@ async def wait_for_retention(source: RestoreSourceState, namespace: str, env: En
         return None  # a Job that has not started is replaced by one that knows of this Restore
     message = f"Waiting for the retention Job of BackupSchedule {name} to finish, because it could delete this backup."
     return Verdict.working("RetentionInProgress", message)
-
-
-def _is_physical(backup: Object) -> bool:
-    return bool(backup["spec"].get("method") == "physical")
-
-
-def _is_candidate(backup: Object) -> bool:
-    return can_attempt_restore(backup) and bool(backup["status"].get("finishedAt"))
 
 
 async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceState:
@@ -325,8 +269,10 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
     location = await locate(env.kube, backup, source)
     if status.phase != Phase.COMPLETE or location is None or not status.backup_name:
         return RestoreSourceState(verdict=refusals.incomplete_backup(name, status.phase))
-    physical = _is_physical(resource)
-    unusable = refusals.check_backup(resource, has_recovery_target=restore.spec.recovery_target is not None)
+    physical = backup.spec.method == "physical"
+    unusable = refusals.check_backup(
+        BackupRecord.parse(resource), has_recovery_target=restore.spec.recovery_target is not None
+    )
     state = RestoreSourceState(
         verdict=unusable or archive_elsewhere(restore, name, location, source),
         physical=physical,
@@ -348,11 +294,11 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
         return state
     # The cluster may ship to another store than the Backup's. A new cluster of the same name has another identifier.
     identifier = status.system_identifier or ""
-    live = shipping_location(source, identifier) if source and source.status.system_identifier == identifier else None
+    settings = shipping_settings(source) if source and source.status.system_identifier == identifier else None
+    live = shipping_location(source, settings, identifier) if source else None
     state = replace(state, verdict=None, shipped=True, size=0, ships=live.cluster if live else None)
     if live is not None:
-        ships_pages = source is not None and source.spec.backup is not None and source.spec.backup.ships_pages
-        pages = live if ships_pages else None
+        pages = live if settings is not None and settings.ships_pages else None
     else:
         pages = await _last_pages_location(backup, source, env)
     if pages is None:
@@ -365,14 +311,12 @@ async def _from_backup(restore: Restore, name: str, env: Env) -> RestoreSourceSt
 
 async def _last_pages_location(backup: Backup, cluster: DatabaseCluster | None, env: Env) -> StoreLocation | None:
     """Return where the Backup's database last shipped its changed pages. Only its Backups still know that."""
-    bases = [
+    base = newest_backup(
         other
-        for other in await backups_of(env.kube, backup.metadata.namespace, backup.spec.cluster)
-        if status_of(other).get("startsChain")
-        and status_of(other).get("folder") == backup.status.folder
-        and _is_candidate(other)
-    ]
-    return await locate(env.kube, Backup.model_validate(_last_finished(bases)), cluster) if bases else None
+        for other in parse_backups(await backups_of(env.kube, backup.metadata.namespace, backup.spec.cluster))
+        if other.starts_chain and other.folder == backup.status.folder and other.can_attempt_restore
+    )
+    return await locate(env.kube, Backup.model_validate(base.resource), cluster) if base else None
 
 
 def archive_elsewhere(

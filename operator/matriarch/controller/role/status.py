@@ -10,6 +10,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.role.credentials import SecretPlan
 from matriarch.controller.role.server import Outcome
 from matriarch.controller.writes import apply_status
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.objects import rfc3339, status_of
 from matriarch.decide.online_import.holds import HELD, already_applied
@@ -56,7 +57,7 @@ async def report(env: Env, view: RoleView, now: datetime) -> None:
     desired = readiness_conditions(verdict)
     if view.rivals:
         message = f"The same role is also claimed by DatabaseRole {', '.join(view.rivals)}. Keep only one."
-        desired.append(Condition("Conflict", "True", "Conflict", message))
+        desired.append(Condition(ConditionType.CONFLICT, "True", "Conflict", message))
     status |= common_status(view.resource, verdict.readiness, desired, now)
     status = {key: value for key, value in status.items() if value not in (None, [])}
     if status == previous:

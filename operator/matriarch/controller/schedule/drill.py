@@ -24,15 +24,16 @@ from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.schedule import cron, first_drill
 from matriarch.controller.schedule import drill_job as schedule_drill_job
 from matriarch.controller.schedule.drill_status import drill_status, latest, stored_message
-from matriarch.decide.backup.outcome import can_attempt_restore
+from matriarch.decide.backup.record import (
+    newest_backup,
+)
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import NEVER
 from matriarch.decide.jobs import check_dependencies
-from matriarch.decide.objects import labels_of, parse_time, status_of
+from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.restore.drill import ActiveDrill, DrillCandidate, DrillFacts, DrillPlan, LastDrill, plan_drill
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
-from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.jobs.drill_job import drill_job, has_claim
 
 
@@ -130,15 +131,10 @@ def _facts(
 
 def _newest_good(context: BackupContext, schedule: str) -> Object | None:
     """Return the schedule's newest good Backup. One that failed to restore is tried again."""
-    good = [
-        b
-        for b in context.backups
-        if labels_of(b).get(SCHEDULE_LABEL) == schedule
-        and can_attempt_restore(b)
-        and b["status"].get("finishedAt")
-        and b["status"].get("backupName")
-    ]
-    return max(good, key=lambda b: (b["status"]["finishedAt"], b["metadata"]["name"]), default=None)
+    newest = newest_backup(
+        b for b in context.records if b.schedule == schedule and b.can_attempt_restore and b.finished_at and b.file
+    )
+    return dict(newest.resource) if newest is not None else None
 
 
 def _drill_candidate(backup: Object | None) -> DrillCandidate | None:

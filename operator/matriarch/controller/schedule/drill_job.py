@@ -25,6 +25,9 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
 from matriarch.decide.backup.memory import restore_memory
 from matriarch.decide.backup.objectives import ARCHIVE_DELAY
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
 from matriarch.jobs.drill_spec import DrillQuery, DrillTask
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.spec import RecoveryTarget, VerifyTask
@@ -138,7 +141,7 @@ def archive_behind(context: BackupContext, backup: Object) -> int | None:
     if (shipped := shipped_until(context)) is not None:
         return max(round((context.now - shipped).total_seconds()) - ARCHIVE_DELAY, 0)
     cluster = context.cluster
-    if cluster is None or cluster.status.wal_archive is None or not is_base(context, backup):
+    if cluster is None or cluster.status.wal_archive is None or not is_base(context, BackupRecord.parse(backup)):
         return None
     if not any(c.type == "ArchivingWal" and c.status == "True" for c in cluster.status.conditions):
         return None

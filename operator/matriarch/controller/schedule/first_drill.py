@@ -12,11 +12,12 @@ from matriarch.common.digests import short_digest
 from matriarch.common.reasons import Reason
 from matriarch.controller.backup import base_backup
 from matriarch.controller.backup.context import BackupContext, is_base, is_finished
-from matriarch.decide.backup.outcome import can_attempt_restore
-from matriarch.decide.objects import annotations_of, labels_of, rfc3339, status_of
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
+from matriarch.decide.objects import annotations_of, rfc3339
 from matriarch.decide.topology.schedule import SCHEDULE_OF
-from matriarch.kube.client import Object
-from matriarch.resources.backup import SCHEDULE_LABEL, SCHEDULED_FOR
+from matriarch.resources.backup import SCHEDULED_FOR
 
 
 def awaited_backup(schedule: BackupSchedule, context: BackupContext) -> str | None:
@@ -35,23 +36,23 @@ def awaited_backup(schedule: BackupSchedule, context: BackupContext) -> str | No
 
 
 def _lacks_backup_with_data(schedule: BackupSchedule, context: BackupContext) -> bool:
-    own = [b for b in context.backups if labels_of(b).get(SCHEDULE_LABEL) == schedule.metadata.name]
+    own = [b for b in context.records if b.schedule == schedule.metadata.name]
     if not own:  # A schedule takes no immediate backup of a cluster that already has one.
         return schedule.status.last_run is None and schedule.spec.immediate is not False
-    complete = [backup for backup in own if can_attempt_restore(backup)]
+    complete = [backup for backup in own if backup.can_attempt_restore]
     if not complete:
-        return any(_is_immediate(backup, schedule) and not is_finished(backup) for backup in own)
+        return any(_is_immediate(backup, schedule) and not is_finished(backup.resource) for backup in own)
     return all(_may_precede_data(backup, schedule, context) for backup in complete)
 
 
-def _is_immediate(backup: Object, schedule: BackupSchedule) -> bool:
-    return annotations_of(backup).get(SCHEDULED_FOR) == rfc3339(schedule.metadata.creation_timestamp)
+def _is_immediate(backup: BackupRecord, schedule: BackupSchedule) -> bool:
+    return annotations_of(backup.resource).get(SCHEDULED_FOR) == rfc3339(schedule.metadata.creation_timestamp)
 
 
-def _may_precede_data(backup: Object, schedule: BackupSchedule, context: BackupContext) -> bool:
+def _may_precede_data(backup: BackupRecord, schedule: BackupSchedule, context: BackupContext) -> bool:
     if is_base(context, backup):  # The drill replays the archived WAL.
         return False
     # A physical backup does not count its tables, so only a drill finds it empty.
     found_empty = {drill.backup for drill in schedule.status.drills or () if drill.reason == Reason.EMPTY_BACKUP}
-    is_empty = status_of(backup).get("tables") == 0 or backup["metadata"]["name"] in found_empty
+    is_empty = backup.status.get("tables") == 0 or backup.name in found_empty
     return is_empty or _is_immediate(backup, schedule)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any
 
+from matriarch.api.backup.options import BackupOptions
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.cluster import defaults
 from matriarch.common.errors import Refused
@@ -36,7 +37,9 @@ from matriarch.controller.schedule.retention import RetentionState
 from matriarch.controller.topology import schedules as member_schedules
 from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.emptied_cluster import current_emptying
-from matriarch.decide.backup.outcome import backup_defect, is_unrestorable
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
 from matriarch.decide.backup.schedule import (
     CLUSTER_POLL,
     Run,
@@ -46,12 +49,13 @@ from matriarch.decide.backup.schedule import (
     plan_schedule,
     run_name,
 )
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import (
+    Manifest,
     annotations_of,
     condition_of,
-    labels_of,
     parse_time,
     rfc3339,
     status_of,
@@ -63,7 +67,7 @@ from matriarch.decide.topology.schedule import SCHEDULE_OF
 from matriarch.decide.verdict import Readiness
 from matriarch.kube.client import Object
 from matriarch.postgres.source_conninfo import SOURCE_ROLE
-from matriarch.resources.backup import SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
+from matriarch.resources.backup import SCHEDULED_FOR, backup_resource
 
 RETENTION_POLL = 60.0  # seconds between polls of a retention Job, which may be stuck waiting
 _ENDED: Mapping[str | None, RunPhase] = {Phase.COMPLETE: RunPhase.COMPLETE, Phase.FAILED: RunPhase.FAILED}
@@ -184,7 +188,7 @@ def _facts(
     fires, refusal = cron.read(spec.cron, spec.time_zone, context.now)
     if context.is_sqlite and (unsupported := unsupported_option(spec.method, spec.format)) is not None:
         refusal = refusal or unsupported.message
-    own = [b for b in context.backups if _belongs_to_schedule(b, schedule.metadata.name)]
+    own = [b for b in context.records if b.schedule == schedule.metadata.name]
     drilled = status.drill.active.backup if status.drill is not None and status.drill.active is not None else None
     needed = {drilled, *_around_emptying(context)}
     return ScheduleFacts(
@@ -216,11 +220,7 @@ def _facts(
         wants_first=_wants_first_backup(schedule, context),
         cloned=_cloned_at(context),
         has_data=_has_data(context),
-        other_backups={
-            b["status"]["id"]: b["metadata"]["name"]
-            for b in context.backups
-            if not _belongs_to_schedule(b, schedule.metadata.name) and "id" in status_of(b)
-        },
+        other_backups={b.id: b.name for b in context.records if b.schedule != schedule.metadata.name and b.id},
     )
 
 
@@ -256,7 +256,7 @@ def _missing(schedule: Object, context: BackupContext) -> timedelta | None:
 
 def _around_emptying(context: BackupContext) -> tuple[str, ...]:
     """Return the Backups by which health and Restores recognize an emptied database, until retention deletes them."""
-    emptying = current_emptying(context.backups)
+    emptying = current_emptying(context.records)
     return (emptying.last_with_data.backup, emptying.first_empty.backup) if emptying is not None else ()
 
 
@@ -264,28 +264,23 @@ def _or(value: int | None, otherwise: int) -> int:
     return otherwise if value is None else value  # 0 is a valid value
 
 
-def _belongs_to_schedule(backup: Object, schedule: str) -> bool:
-    return labels_of(backup).get(SCHEDULE_LABEL) == schedule
-
-
-def _run(backup: Object) -> Run:
-    metadata = backup["metadata"]
-    status = status_of(backup)
-    defect = backup_defect(backup)  # kept in the store, and never counted as a success
+def _run(backup: BackupRecord) -> Run:
+    defect = backup.defect  # kept in the store, and never counted as a success
+    error = backup.status.get("error") or {}
     return Run(
-        name=metadata["name"],
-        uid=metadata["uid"],
-        scheduled=_scheduled(backup),
-        phase=RunPhase.FAILED if defect else _ENDED.get(status.get("phase"), RunPhase.ACTIVE),
-        finished=parse_time(status.get("finishedAt")),
-        backup_id=status.get("id") or "",
-        pinned=is_pinned(backup),
-        unrestorable=is_unrestorable(backup),
-        message=f"{defect.reason}. {defect.message}" if defect else (status.get("error") or {}).get("message") or "",
+        name=backup.name,
+        uid=backup.resource["metadata"]["uid"],
+        scheduled=_scheduled(backup.resource),
+        phase=RunPhase.FAILED if defect else _ENDED.get(backup.phase, RunPhase.ACTIVE),
+        finished=backup.finished_at,
+        backup_id=backup.id,
+        pinned=is_pinned(backup.resource),
+        unrestorable=backup.is_unrestorable,
+        message=f"{defect.reason}. {defect.message}" if defect else error.get("message") or "",
     )
 
 
-def _scheduled(backup: Object) -> datetime:
+def _scheduled(backup: Manifest) -> datetime:
     """Return the Backup's scheduled time, or its creation time if the annotation is missing or invalid.
 
     Any user who creates a Backup can set the annotation, and a bad value must not block the schedule.
@@ -301,8 +296,7 @@ async def _create(
     env: Env, owner: Object, schedule: BackupSchedule, name: str, annotations: Object | None = None
 ) -> None:
     """Create one of the schedule's Backups. It has no owner reference, so it outlives a deleted schedule."""
-    fields = {"cluster", "method", "format", "jobs", "store", "target", "max_rate", "incremental"}
-    spec = schedule.spec.model_dump(by_alias=True, exclude_none=True, include=fields)
+    spec = schedule.spec.model_dump(by_alias=True, exclude_none=True, include=set(BackupOptions.model_fields))
     own = schedule.metadata
     if await create_if_absent(env, backup_resource(own.namespace, name, spec, annotations, own.name)):
         await env.recorder.record(owner, "BackupCreated", f"Created Backup {name}.", kind="Normal")
@@ -313,17 +307,17 @@ def _spec_conditions(resource: Object, schedule: BackupSchedule, context: Backup
     result = []
     if context.hibernates:
         message = f"Scheduled backups are suspended while DatabaseCluster {context.name} hibernates."
-        result.append(Condition("Suspended", "True", "ClusterHibernated", message))
+        result.append(Condition(ConditionType.SUSPENDED, "True", "ClusterHibernated", message))
     elif schedule.spec.suspend:
-        result.append(Condition("Suspended", "True", "BySpec", "Scheduled backups are suspended."))
+        result.append(Condition(ConditionType.SUSPENDED, "True", "BySpec", "Scheduled backups are suspended."))
     elif condition_of(resource, "Suspended"):
-        result.append(Condition("Suspended", "False", "Resumed", "Scheduled backups have resumed."))
+        result.append(Condition(ConditionType.SUSPENDED, "False", "Resumed", "Scheduled backups have resumed."))
 
     if (location := cluster_store_location(context, schedule.spec.store)) is not None:
         has_object_lock = location.store.s3 is not None and location.store.s3.object_lock is not None
         days = cron.kept_days(schedule.spec, context.now) if has_object_lock else 0
         if advice := store.lock_advice(location.store, days, "retention"):
-            result.append(Condition("Advice", "True", "ReviewSpec", advice))
+            result.append(Condition(ConditionType.ADVICE, "True", "ReviewSpec", advice))
     return result
 
 
@@ -342,11 +336,7 @@ async def _report(
 ) -> None:
     previous = status_of(resource)
     desired = [*readiness_conditions(plan.verdict), *drill_conditions, *_spec_conditions(resource, schedule, context)]
-    runs = [
-        _run(b)
-        for b in context.backups
-        if _belongs_to_schedule(b, schedule.metadata.name) and b["metadata"]["name"] not in plan.prune
-    ]
+    runs = [_run(b) for b in context.records if b.schedule == schedule.metadata.name and b.name not in plan.prune]
     failures = [run.finished for run in runs if run.phase is RunPhase.FAILED and run.finished]
     newest = runs[-1].name if runs else None
     if plan.create:

@@ -13,7 +13,7 @@ from typing import Any
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.spec import Backup
 from matriarch.api.cluster import defaults
-from matriarch.common.jsonclass import encode
+from matriarch.common.records import without_defaults
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store, store_maintenance
 from matriarch.controller.backup.context import BackupContext, is_pinned
@@ -22,7 +22,9 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_job, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
 from matriarch.controller.jobs.template import job_template
-from matriarch.decide.backup.outcome import can_attempt_restore, is_unrestorable
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
 from matriarch.decide.backup.schedule import RetentionRun
 from matriarch.decide.backup.unreadable import is_unreadable
 from matriarch.decide.objects import rfc3339, status_of, without_none
@@ -99,10 +101,10 @@ def _is_outdated(
         return True
     variables = next(c["env"] for c in job["spec"]["template"]["spec"]["containers"] if c["name"] == CONTAINER)
     payload = json.loads(next(v["value"] for v in variables if v["name"] == job_spec.ENVIRONMENT))
-    if payload["store"] != encode(store.spec(location)):
+    if payload["store"] != without_defaults(store.spec(location)):
         return True
     given = payload["retain"]
-    desired = encode(_rules(schedule, context, location, drill_hold))
+    desired = without_defaults(_rules(schedule, context, location, drill_hold))
     return any(given.get(key) != desired.get(key) for key in {*given, *desired} - {"asked", "expected"})
 
 
@@ -162,7 +164,7 @@ def _rules(
         schedule=schedule.metadata.name,
         store_days=rules.store_days,
         schedules=tuple(sorted(s["metadata"]["name"] for s in context.schedules)) if rules.store_days else (),
-        unrestorable=tuple(b["status"]["id"] for b in context.backups if _has_faulty_data(b)),
+        unrestorable=tuple(b.id for b in context.records if _has_faulty_data(b)),
         verified=context.proven,
         pinned=(*_pinned(context), *_in_use(schedule, context), *context.read),
         window_days=store_maintenance.window_of(context, location),
@@ -172,8 +174,8 @@ def _rules(
     )
 
 
-def _has_faulty_data(backup: Object) -> bool:
-    return is_unrestorable(backup) and can_attempt_restore(backup) and not is_unreadable(backup)
+def _has_faulty_data(backup: BackupRecord) -> bool:
+    return backup.is_unrestorable and backup.can_attempt_restore and not is_unreadable(backup)
 
 
 def _pinned(context: BackupContext) -> tuple[str, ...]:
@@ -181,8 +183,7 @@ def _pinned(context: BackupContext) -> tuple[str, ...]:
 
     A Backup that was recreated without its status has no id. Its name is used instead, which the manifest also records.
     """
-    pinned = [b for b in context.backups if is_pinned(b)]
-    return tuple(str(status_of(b).get("id") or b["metadata"]["name"]) for b in pinned)
+    return tuple(b.id or b.name for b in context.records if is_pinned(b.resource))
 
 
 def _in_use(schedule: BackupSchedule, context: BackupContext) -> tuple[str, ...]:

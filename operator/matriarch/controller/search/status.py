@@ -10,6 +10,7 @@ from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.writes import apply_status
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
 from matriarch.decide.objects import rfc3339, status_of, without_none
 from matriarch.decide.verdict import Readiness, Verdict
@@ -135,26 +136,26 @@ def _warnings(index: SearchIndex, observed: Observed, verdict: Verdict, rejected
             reason = "SlotInvalidated"
             cause = "PostgreSQL invalidated it at the cluster's own limit for slots"
         message = f"The slot was dropped because {cause}. The index is outdated until a new copy has finished."
-        warnings.append(Condition("SlotDropped", "True", reason, message))
+        warnings.append(Condition(ConditionType.SLOT_DROPPED, "True", reason, message))
     elif verdict.reason != STREAMING:
-        warnings += _previous(index, "SlotDropped")
+        warnings += _previous(index, ConditionType.SLOT_DROPPED)
     if observed.report.lossy_fields is None:
-        warnings += _previous(index, "LossyMapping")
+        warnings += _previous(index, ConditionType.LOSSY_MAPPING)
     elif observed.report.lossy_fields:
         message = (
             f"Searches can miss rows, because {observed.report.lossy_fields}. To rebuild the index, set another "
             f"target.index, or delete {index.spec.target.index} in the engine. To keep a type, put it in "
             "target.mappings."
         )
-        warnings.append(Condition("LossyMapping", "True", "FieldTypesDiffer", message))
+        warnings.append(Condition(ConditionType.LOSSY_MAPPING, "True", "FieldTypesDiffer", message))
     if rejected:
         message = (
             f"{rejected} rows are missing or outdated. `kubectl logs deployment/{search.name(index.metadata.name)}` "
             f"shows their IDs and causes. Correct the rows, or the mapping and then set the annotation {RECOPY}."
         )
-        warnings.append(Condition("DocumentsRejected", "True", "RowsLeftOut", message))
+        warnings.append(Condition(ConditionType.DOCUMENTS_REJECTED, "True", "RowsLeftOut", message))
     return warnings
 
 
-def _previous(index: SearchIndex, kind: str) -> list[Condition]:
-    return [Condition(c.type, c.status, c.reason, c.message) for c in index.status.conditions if c.type == kind]
+def _previous(index: SearchIndex, kind: ConditionType) -> list[Condition]:
+    return [Condition(kind, c.status, c.reason, c.message) for c in index.status.conditions if c.type == kind]

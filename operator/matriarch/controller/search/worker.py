@@ -6,10 +6,11 @@ import json
 from contextlib import suppress
 from datetime import datetime, timedelta
 
+import msgspec
+
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.search import SearchIndex, SearchTarget
 from matriarch.common import pki
-from matriarch.common.documents import to_document
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.controller.cluster.objects.drift import comparable, is_subset
 from matriarch.controller.env import Env
@@ -39,7 +40,7 @@ async def apply(env: Env, index: SearchIndex, cluster: DatabaseCluster, source: 
     definition = target.model_dump(include={"mappings", "settings"}, exclude_none=True)
     host = names.write_host(cluster.name, namespace)
     images = env.settings.postgres_images
-    config = json.dumps(to_document(Config(source, host, target.url, target.index, definition)), sort_keys=True)
+    config = json.dumps(msgspec.to_builtins(Config(source, host, target.url, target.index, definition)), sort_keys=True)
     authority = await env.kube.get("Secret", namespace, names.authority(cluster.name))
     signer = pki.pair_in(authority)
     files = {

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import json
 import logging
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import aiohttp
+import msgspec
 
 from matriarch.api.cluster.defaults import fill
 from matriarch.api.model import refusals
-from matriarch.common.jsonclass import decode
 from matriarch.common.units import quantity
 from matriarch.controller.agent_client import read_body
 from matriarch.controller.backup.context import is_finished
+from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.objects.ownership import belongs_to_cluster
 from matriarch.controller.cluster.spec import parse
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import image
 from matriarch.controller.restore.new_cluster import RESTORED_BY
-from matriarch.controller.sqlite.litestream import ShippingView, gather_shipping
+from matriarch.controller.sqlite.shipping import ShippingView, gather_shipping
 from matriarch.decide.cluster.facts import Pod, Ref
 from matriarch.decide.sqlite.cluster import SqliteFacts
 from matriarch.decide.sqlite.report import PORT, STATUS_PATH, Report
@@ -51,6 +51,8 @@ async def gather(resource: Object, env: Env) -> SqliteView:
     """Return the view of one cluster. Raises Unreadable if the resource cannot be parsed, or Unavailable."""
     cluster = parse(resource)
     blueprint = Blueprint(cluster, fill(cluster.name, cluster.spec), image(env, cluster))
+    if awaited_restore(cluster) is not None:  # A volume that was never filled must not pass for data later.
+        blueprint = replace(blueprint, defaults=replace(blueprint.defaults, deletion_policy="Delete"))
     instance = sqlite.claim_name(blueprint.name)
     existing, taken = await _read_objects(blueprint, env)
     claim_object = existing.get(Ref("PersistentVolumeClaim", instance))
@@ -65,7 +67,8 @@ async def gather(resource: Object, env: Env) -> SqliteView:
     recorded = annotations.get(sqlite_objects.IDENTIFIER, "")
     identifier = recorded if recorded.isdecimal() else cluster.status.system_identifier or _identifier(blueprint)
     report = await _read_report(pod, blueprint, env)
-    shipping = await gather_shipping(env, blueprint, identifier, report, awaits_restore=restore is not None)
+    awaits_restore = awaited_restore(cluster) is not None if cluster.status.bootstrap else restore is not None
+    shipping = await gather_shipping(env, blueprint, identifier, report, awaits_restore=awaits_restore)
     facts = SqliteFacts(
         instance=instance,
         storage_bytes=int(quantity(cluster.spec.storage.size)),
@@ -76,7 +79,7 @@ async def gather(resource: Object, env: Env) -> SqliteView:
         report=report,
         refusals=tuple(refused),
         taken=taken,
-        awaits_restore=restore is not None,
+        awaits_restore=awaits_restore,
         storage_class=cluster.spec.storage.storage_class_name,
         hibernate=bool(cluster.spec.hibernate),
         ignored_annotations=tuple(a for a in (names.SWITCHOVER, names.TAKEOVER) if a in cluster.metadata.annotations),
@@ -136,7 +139,7 @@ async def _read_report(pod: Pod | None, blueprint: Blueprint, env: Env) -> Repor
                 aiohttp.ClientSession(auto_decompress=False, raise_for_status=True) as session,
                 session.get(url, allow_redirects=False) as response,
             ):
-                return decode(Report, json.loads(await read_body(response)))
+                return msgspec.json.decode(await read_body(response), type=Report)
     except (TimeoutError, aiohttp.ClientError, OSError, ValueError) as error:
         log.debug("%s/%s: no report from the Pod: %s", blueprint.namespace, blueprint.name, str(error) or "timed out")
         return None

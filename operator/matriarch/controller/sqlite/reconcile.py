@@ -9,6 +9,10 @@ from matriarch.common.pod_namespace import namespace_variables
 from matriarch.controller import restored_objects
 from matriarch.controller.backup import context as backup_context
 from matriarch.controller.backup import health
+from matriarch.controller.bootstrap.initial_restore import follow_restore, note_creating_restore
+from matriarch.controller.bootstrap.predecessor import require_no_predecessor
+from matriarch.controller.bootstrap.search import STALLED_POLL
+from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.controller.cluster.objects.drift import has_stale_annotations, is_subset
 from matriarch.controller.cluster.objects.metadata import sync_metadata
 from matriarch.controller.cluster.status import refuse
@@ -39,6 +43,9 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
     if waiting := restored_objects.await_restored_pods(view.existing.values(), env):
         await refuse(resource, waiting, env)
         return restored_objects.POLL
+    if (waiting := await _await_origin(view, env)) is not None:
+        await refuse(resource, waiting, env)
+        return STALLED_POLL if waiting.readiness is Readiness.STALLED else WORKING_POLL
     if await _create_shipping_key(view, env):
         view = await gather(resource, env)
     health.wake(env, resource)
@@ -52,14 +59,26 @@ async def reconcile_sqlite(resource: Object, env: Env) -> float:
     return await _execute_plan(replace(plan, verdict=hibernation.postpone(plan.verdict, str(holder))), view, env)
 
 
+async def _await_origin(view: SqliteView, env: Env) -> Verdict | None:
+    """Return a verdict while it is unknown where the data comes from, or if its Restore has failed."""
+    cluster = view.blueprint.cluster
+    if awaited_restore(cluster) is not None:
+        verdict = await follow_restore(view.resource, cluster, env)
+        return verdict if verdict.readiness is Readiness.STALLED else None
+    if not plan_cluster(view.facts).create_claim:
+        return None
+    waiting = await note_creating_restore(view.resource, cluster, env)
+    return waiting or await require_no_predecessor(view.resource, view.blueprint, env)
+
+
 async def _create_shipping_key(view: SqliteView, env: Env) -> bool:
-    """Generate a missing key before the first Backup would, so that the first Pod already has its sidecar."""
+    """Generate a volume's key before the first Backup would, so that the first Pod already has its sidecar."""
     shipping = view.shipping
     if shipping is None or shipping.place.key is None or shipping.sidecar is not None or view.facts.pod is not None:
         return False
     context = await backup_context.gather(view.blueprint.namespace, view.blueprint.name, env)
     with contextlib.suppress(Forbidden, Invalid, WebhookUnavailable):  # The condition Shipping names the Secret.
-        await backup_context.ensure_key(env, context, shipping.place)
+        await backup_context.ensure_key(env, context)
     return True
 
 

@@ -6,6 +6,7 @@ from matriarch.api.restore import Restore
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.backup.source_members import node_of
+from matriarch.controller.bootstrap.state import waits_for_any_restore
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import expire_soon
 from matriarch.controller.restore.source import RestoreSourceState, source_of
@@ -24,7 +25,9 @@ async def read_sqlite_facts(
     """Return the facts, or None if neither the backup nor the target is known to be SQLite."""
     # A backup that is named by its store is known only after the verify step.
     file_name = restore.status.backup_name or (source.backup if source.manifest_sha256 else None)
-    target = around.cluster if restore.spec.in_place is not None or restore.spec.is_live else None
+    target = around.cluster
+    if target is not None and restore.spec.in_place is None and not restore.spec.is_live:
+        target = target if target.is_sqlite and waits_for_any_restore(target) else None
     from_sqlite = source.shipped or is_sqlite_backup(file_name or source.backup)
     into_sqlite = target is not None and target.is_sqlite
     if not from_sqlite and not into_sqlite:

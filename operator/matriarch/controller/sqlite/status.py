@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from matriarch.api.cluster.defaults import ships_by_default
 from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.backup.store import address
 from matriarch.controller.cluster.status import own_fields, phase, write
@@ -14,7 +15,7 @@ from matriarch.decide.cluster.volume_growth import size_text
 from matriarch.decide.conditions import common_status
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.sqlite.cluster import cluster_conditions, is_pod_ready
-from matriarch.decide.sqlite.litestream import shipping_condition
+from matriarch.decide.sqlite.shipping import shipping_condition
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.resources import names, sqlite
@@ -78,7 +79,7 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
         "effective": _effective(view),
         "endpoints": {"secret": names.app_secret(blueprint.name)},
         "sqlite": _file(view),
-        "recoverableUntil": recovery_point.of_sqlite(status_of(view.resource), shipped_until),
+        "recoverableUntil": recovery_point.of_cluster(status_of(view.resource), shipped_until),
         "reportedAt": rfc3339(now),
     }
     return without_none(status)
@@ -86,6 +87,8 @@ def _status(view: SqliteView, verdict: Verdict, now: datetime) -> Object:
 
 def _file(view: SqliteView) -> Object:
     fields: Object = {"claimName": view.facts.instance, "mountPath": sqlite.MOUNT_PATH}
+    if ships_by_default(view.blueprint.cluster):
+        fields["shipsByDefault"] = True
     if (report := view.facts.report) is not None:
         fields |= {
             "version": report.version[:32],

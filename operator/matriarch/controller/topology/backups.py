@@ -30,6 +30,7 @@ from matriarch.controller.topology import restore_point
 from matriarch.controller.writes import apply_status, record_backup_start, record_verdict
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.plan import queue_verdict
+from matriarch.decide.backup.record import SCHEDULE_LABEL
 from matriarch.decide.backup.schedule import run_name
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import condition_of, labels_of, owner_references, parse_time, rfc3339, status_of
@@ -38,7 +39,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.repository.names import BackupName, new_id
 from matriarch.resources import names
-from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, SCHEDULE_LABEL, SCHEDULED_FOR, backup_resource
+from matriarch.resources.backup import INCREMENTAL_ONLY, MIGRATION, SCHEDULED_FOR, backup_resource
 from matriarch.resources.members import members
 
 POLL = 3.0  # seconds; the members' Backups are not watched

@@ -1,6 +1,7 @@
 """Choose the engine of a cluster with members once, and decide whether they need the operator's Citus image.
 
-A sharded cluster that names no engine never gets that image, so that its manifest means the same in every release.
+A new sharded cluster that names no engine gets Citus, and never `fdw`, whose locks and isolation differ from
+PostgreSQL's. A cluster keeps the engine that it has.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.settings import Settings
 from matriarch.controller.topology.journal import StoredJournal
 from matriarch.controller.topology.view import TopologyView
+from matriarch.decide.objects import status_of
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Readiness
 from matriarch.jobs.topology_spec import EngineName
@@ -37,23 +39,38 @@ async def choose_engine(view: TopologyView, journal: StoredJournal, env: Env) ->
 
     Raises Refused if the spec names another engine than the recorded one.
     """
-    requested: EngineName | None = "pglogical" if view.mode == "multi-primary" else view.sharded.engine
-    if chosen := journal.state.get("engine"):
-        if requested not in (None, chosen):
-            message = f"spec.replication.sharded.engine: this cluster uses {chosen}, which cannot change; set that"
-            raise Refused(message, reason="InvalidSpec")
+    engine = _engine_of(view, journal)
+    if view.sharded.engine not in (None, engine):
+        message = f"spec.replication.sharded.engine: this cluster uses {engine}, which cannot change; set that"
+        raise Refused(message, reason="InvalidSpec")
+    if journal.state.get("engine"):
         return None
-    if requested in (None, "citus") and RESTORED_BY not in view.blueprint.cluster.metadata.annotations:
+    if engine == "citus" and RESTORED_BY not in view.blueprint.cluster.metadata.annotations:
         if view.member_facts(COORDINATOR, "Joining").verdict.readiness is not Readiness.READY:
             return None
-        has_citus = await _has_citus(view.members[COORDINATOR], env)
-        if requested == "citus" and not has_citus:
-            message = f"The coordinator's image has no Citus. {how_to_get_citus(view.blueprint.defaults.version)}"
-            return Refused(message, reason=EXTENSION_MISSING)
-        requested = "citus" if has_citus else "fdw"
-    journal.state["engine"] = requested
+        if not await _has_citus(view.members[COORDINATOR], env):
+            return _no_citus("The coordinator's image has no Citus.", view.blueprint.defaults.version)
+    journal.state["engine"] = engine
     await journal.save()
     return None
+
+
+def _engine_of(view: TopologyView, journal: StoredJournal) -> EngineName:
+    """Return the engine that the cluster has, or will get. The status still names it if the journal was deleted."""
+    reported = (status_of(view.resource).get("topology") or {}).get("engine")
+    engine: EngineName = journal.state.get("engine") or reported or requested_engine(view)
+    return engine
+
+
+def requested_engine(view: TopologyView) -> EngineName:
+    if view.mode == "multi-primary":
+        return "pglogical"
+    return view.sharded.engine or "citus"
+
+
+def _no_citus(cause: str, version: str) -> Refused:
+    other_engine = "Or set `engine: fdw` in spec.replication.sharded, and accept its limits (docs/advanced/fdw.md)."
+    return Refused(f"{cause} {how_to_get_citus(version)} {other_engine}", reason=EXTENSION_MISSING)
 
 
 async def check_conversion_image(spec: Object, source: DatabaseCluster | None, env: Env) -> None:
@@ -62,14 +79,15 @@ async def check_conversion_image(spec: Object, source: DatabaseCluster | None, e
     The source runs the same default image. If it cannot be asked, the new coordinator is asked later.
     """
     version = spec["version"]
-    if spec["replication"].get("sharded", {}).get("engine") != "citus":
+    replication = spec["replication"]
+    if replication["mode"] != "sharded" or replication.get("sharded", {}).get("engine") == "fdw":
         return
     if "image" in spec or citus_image(env.settings, version) or source is None or source.spec.version != version:
         return
     stored = await env.kube.get("DatabaseCluster", source.metadata.namespace, source.name)
     with contextlib.suppress(Unavailable):
         if stored is not None and not await _has_citus(stored, env):
-            raise Refused(f"The operator has no Citus image. {how_to_get_citus(version)}", reason=EXTENSION_MISSING)
+            raise _no_citus("The operator has no Citus image.", version)
 
 
 async def _has_citus(cluster: Object, env: Env) -> bool:
@@ -82,7 +100,7 @@ def record_image_need(view: TopologyView, journal: StoredJournal, settings: Sett
 
     A cluster that has never had another image can use it, because `postgres.images` may name one with Citus.
     """
-    if not _uses_citus(view, journal):
+    if _engine_of(view, journal) != "citus":
         return False
     if _has_separate_image(view, settings):
         journal.state[_NEEDS_IMAGE] = True
@@ -92,7 +110,7 @@ def record_image_need(view: TopologyView, journal: StoredJournal, settings: Sett
 def engine_advice(view: TopologyView, journal: StoredJournal, settings: Settings) -> list[Problem]:
     if journal.state.get("engine") == "fdw" and view.sharded.engine is None:
         return [Problem("EngineNotNamed", _UNNAMED_FDW)]
-    if not _uses_citus(view, journal) or _has_separate_image(view, settings):
+    if _engine_of(view, journal) != "citus" or _has_separate_image(view, settings):
         return []
     if _NEEDS_IMAGE in journal.state:
         effect = "Members keep their current image without updates, and new members cannot start."
@@ -102,10 +120,6 @@ def engine_advice(view: TopologyView, journal: StoredJournal, settings: Settings
         return []
     fix = how_to_get_citus(view.blueprint.defaults.version)
     return [Problem(EXTENSION_MISSING, f"The operator has no Citus image. {effect} {fix}")]
-
-
-def _uses_citus(view: TopologyView, journal: StoredJournal) -> bool:
-    return (journal.state.get("engine") or view.sharded.engine) == "citus"
 
 
 def _has_separate_image(view: TopologyView, settings: Settings) -> bool:

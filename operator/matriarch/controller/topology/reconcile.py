@@ -12,11 +12,14 @@ import asyncpg
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.controller import restored_objects
 from matriarch.controller.backup import health
+from matriarch.controller.bootstrap.predecessor import require_no_predecessor
+from matriarch.controller.bootstrap.status import forget_search
 from matriarch.controller.cluster.credentials.password_sources import read_given_passwords
 from matriarch.controller.cluster.spec import module_advice
 from matriarch.controller.cluster.status import refuse
 from matriarch.controller.conversion.parent import member_being_converted, withhold_clients
 from matriarch.controller.env import Env
+from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.topology import objects
 from matriarch.controller.topology.access import members_of
 from matriarch.controller.topology.comparison import reconcile_comparison
@@ -36,7 +39,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, Invalid, WebhookUnavailable
 from matriarch.resources import names, topology
-from matriarch.resources.members import NEEDS_CITUS_IMAGE
+from matriarch.resources.members import CONVERTING, NEEDS_CITUS_IMAGE
 from matriarch.topology.citus.engine import coordinator_defaults
 from matriarch.topology.engine import Outcome, Problem, load_engine
 from matriarch.topology.fdw.isolation import coordinator_parameters
@@ -60,6 +63,9 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
         if given.missing and Ref("Secret", names.authority(view.blueprint.name)) not in view.existing:
             await refuse(resource, waiting_verdict(given.missing), env)
             return WORKING_POLL
+        if (waiting := await _await_search(view, env)) is not None:
+            await refuse(resource, waiting, env)
+            return REFUSED_POLL if waiting.readiness is Readiness.STALLED else WORKING_POLL
         journal = await objects.open_journal(view, env)
         await objects.write_credentials(view, given.values, env)
         await objects.write_services(view, env)
@@ -89,6 +95,17 @@ async def reconcile_topology(resource: Object, env: Env) -> float:
     outcome = replace(outcome, warnings=(*outcome.warnings, *advice, *engine_advice(view, journal, env.settings)))
     verdict = await report(view, journal, outcome, env)
     return min(outcome.requeue, WORKING_POLL) if verdict.readiness is Readiness.WORKING else outcome.requeue
+
+
+async def _await_search(view: TopologyView, env: Env) -> Verdict | None:
+    """Return a verdict while a new cluster could start empty in place of an earlier one."""
+    blueprint = view.blueprint
+    has_data = bool(view.members) or Ref("ConfigMap", topology.journal(blueprint.name)) in view.existing
+    if has_data or blueprint.cluster.metadata.annotations.keys() & {RESTORED_BY, CONVERTING}:
+        await forget_search(env, view.resource)
+        return None
+    first_member = topology.member_cluster(blueprint.name, view.wanted[0])
+    return await require_no_predecessor(view.resource, blueprint, env, first_member)
 
 
 async def _write_members(

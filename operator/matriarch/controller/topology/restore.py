@@ -7,33 +7,48 @@ sources, and restores a single shard.
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 
+from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.topology import has_members
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import Refused
+from matriarch.controller.backup import encryption_key
 from matriarch.controller.backup.context import OF_CLUSTER, creation_time
 from matriarch.controller.backup.status import one_shot_status
+from matriarch.controller.bootstrap.initial_restore import create_or_adopt
+from matriarch.controller.bootstrap.state import waits_for_any_restore
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
-from matriarch.controller.restore.new_cluster import RESTORED_BY, RESTORED_FROM, apply_overrides, spec_from_backup
-from matriarch.controller.restore.source import ended_before
+from matriarch.controller.restore.new_cluster import RESTORED_BY, apply_overrides, hold_jobs, spec_from_backup
+from matriarch.controller.restore.rebuild import is_rebuild
+from matriarch.controller.restore.source import source_of, target_of
 from matriarch.controller.topology.backups import part_of
 from matriarch.controller.topology.recovery import shard_restore
 from matriarch.controller.topology.recovery.sources import Sources, choose_sources
 from matriarch.controller.topology.restored_members import EMPTY_SHARDS
 from matriarch.controller.writes import apply_status, record_restore_start, record_verdict
+from matriarch.decide.backup.choice import (
+    SourceCluster,
+    choose_backup,
+)
+from matriarch.decide.backup.record import (
+    SCHEDULE_LABEL,
+    finish_order,
+    parse_backups,
+)
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import condition_of, rfc3339, status_of
 from matriarch.decide.restore.facts import RestoreStep
 from matriarch.decide.restore.refusals import MEMBERS_IN_PLACE
-from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
+from matriarch.decide.restore.scheduled_jobs import RESTORED_FROM
 from matriarch.decide.topology.backup import combine
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
+from matriarch.kube.errors import Conflict
 from matriarch.resources import topology
-from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import PARENT_LABEL
 
 POLL = 2.0  # seconds
@@ -69,24 +84,23 @@ async def reconcile_restore(resource: Object, restore: Restore, env: Env) -> flo
 
 
 async def _source(restore: Restore, env: Env) -> Object | None:
-    """Return the source Backup if it has members. A schedule's is its newest complete one before the target."""
+    """Return the source Backup if it has members. A schedule's choice is final once it is in the status."""
     source = restore.spec.source
     namespace = restore.metadata.namespace
-    backups: list[Object | None] = []
     if source.backup is not None:
-        backups = [await env.kube.get("Backup", namespace, source.backup.name)]
-    elif source.schedule is not None:
-        chosen = restore.status.backup_name
-        backups = [
-            backup
-            for backup in await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: source.schedule.name})
-            if backup.get("status", {}).get("phase") == Phase.COMPLETE
-            and chosen in (None, backup["status"].get("backupName"))
-        ]
-    parents = [backup for backup in backups if backup is not None and backup.get("status", {}).get("members")]
-    target = restore.spec.recovery_target
-    earlier = [backup for backup in parents if ended_before(backup, target)] if source.schedule else parents
-    return max(earlier or parents[:1], key=lambda backup: backup["status"].get("finishedAt", ""), default=None)
+        backup = await env.kube.get("Backup", namespace, source.backup.name)
+        return backup if status_of(backup).get("members") else None
+    if source.schedule is None:
+        return None
+    listed = await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: source.schedule.name})
+    parents = parse_backups(backup for backup in listed if status_of(backup).get("members"))
+    parents = [b for b in parents if b.is_complete and restore.status.backup_name in (None, b.file)]
+    if not parents:
+        return None
+    try:
+        return dict(choose_backup(parents, target_of(restore), SourceCluster()).resource)
+    except Refused:  # The store may still reach the target. Otherwise a later step reports the cause.
+        return dict(min(parents, key=lambda backup: (not backup.is_good, finish_order(backup))).resource)
 
 
 async def _advance(resource: Object, restore: Restore, status: Object, env: Env) -> Verdict:
@@ -99,7 +113,9 @@ async def _advance(resource: Object, restore: Restore, status: Object, env: Env)
         return MEMBERS_IN_PLACE
     target = await env.kube.get("DatabaseCluster", namespace, name)
     if target is not None and target["metadata"].get("annotations", {}).get(RESTORED_BY) != restore.metadata.uid:
-        raise Refused(f"DatabaseCluster {name} exists already: name a new cluster.", reason="TargetExists")
+        if not has_members(target) or not waits_for_any_restore(DatabaseCluster.model_validate(target)):
+            raise Refused(f"DatabaseCluster {name} exists already: name a new cluster.", reason="TargetExists")
+        target = None
     if target is None and "targetUid" in status:
         raise Refused(f"DatabaseCluster {name} was deleted during the Restore.", reason="TargetDeleted")
     if target is None:
@@ -146,7 +162,8 @@ async def _begin(resource: Object, restore: Restore, status: Object, env: Env) -
     if isinstance(sources := await choose_sources(resource, restore, backup, env), Verdict):
         return sources
     if sources.spec is not None:
-        await env.kube.create(_new_cluster(restore, sources, sources.spec), dry_run=True)
+        with contextlib.suppress(Conflict):  # with a cluster that waits for this Restore
+            await env.kube.create(_new_cluster(restore, sources, sources.spec), dry_run=True)
     status |= sources.status
     children = []
     for manifest in sources.restores:
@@ -154,10 +171,22 @@ async def _begin(resource: Object, restore: Restore, status: Object, env: Env) -
         children.append(await env.kube.get("Restore", namespace, manifest["metadata"]["name"]) or manifest)
     if all(child.get("status", {}).get("step") == RestoreStep.CREATE and not _failed(child) for child in children):
         spec = sources.spec or _spec_from_backups(children)
-        await create_if_absent(env, _new_cluster(restore, sources, spec))
+        parent = _new_cluster(restore, sources, spec)
+        source = await source_of(Restore.model_validate(children[0]), env)
+        await encryption_key.inherit(env.kube, parent, source.cluster, source.place)
+        rebuilds = await is_rebuild(env, restore, *_source_cluster(restore, backup))
+        await create_or_adopt(env, hold_jobs(parent, restore, is_rebuild=rebuilds))
     verdict = combine("Restore", [part_of(child, child["metadata"]["name"]) for child in children])
     assert verdict is not None  # none can complete without the cluster
     return verdict
+
+
+def _source_cluster(restore: Restore, backup: Object | None) -> tuple[str, str]:
+    """Return the namespace and name of the parent that was backed up."""
+    store = restore.spec.source.store
+    parent = backup["spec"]["cluster"] if backup is not None else (store and store.parent) or ""
+    namespace, _, name = parent.rpartition("/")
+    return namespace or restore.metadata.namespace, name
 
 
 def _failed(restore: Object) -> bool:
@@ -176,8 +205,6 @@ def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
         apply_overrides(spec, target.overrides)
         if target.overrides.replication is not None:  # a recorded one describes the data, and so takes precedence
             spec.setdefault("replication", target.overrides.replication.model_dump(by_alias=True, exclude_none=True))
-    if target.hold_scheduled_jobs:
-        spec["parameters"] = {**spec.get("parameters", {}), **HOLD_PARAMETERS}
     annotations = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: sources.status["backupName"]}
     filled = {child["spec"]["target"]["cluster"].rpartition("-")[2] for child in sources.restores}
     shard_count = spec["replication"].get("sharded", {}).get("shards", 0)

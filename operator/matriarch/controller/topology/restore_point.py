@@ -25,7 +25,7 @@ from matriarch.topology.engine import Members, Operation
 
 MAX_ATTEMPTS = 20
 ARCHIVE_TIMEOUT = timedelta(minutes=30)
-RECORD_TIMEOUT = timedelta(minutes=1)  # an older image cannot record the point, and its Backups must still complete
+RECORD_TIMEOUT = timedelta(minutes=1)  # the Backup is usable without the record
 READY_TIMEOUT = timedelta(hours=24)
 
 

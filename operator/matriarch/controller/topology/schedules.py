@@ -16,9 +16,9 @@ from matriarch.controller.backup.context import BackupContext, is_pinned
 from matriarch.controller.env import Env
 from matriarch.controller.schedule.drill_status import kept_records
 from matriarch.controller.settings import MANAGER
-from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.objects import annotations_of, child_metadata, is_owned_by, labels_of, status_of
+from matriarch.decide.objects import annotations_of, child_metadata, is_owned_by, status_of
 from matriarch.decide.topology.backup import PHYSICAL_ONLY
 from matriarch.decide.topology.schedule import (
     SCHEDULE_OF,
@@ -28,7 +28,6 @@ from matriarch.decide.topology.schedule import (
     retention_state,
 )
 from matriarch.kube.client import Object
-from matriarch.resources.backup import SCHEDULE_LABEL
 from matriarch.resources.members import members
 
 PARENT_REQUEST = "matriarch.dev/parent-drill"  # on a copy: the last request for a drill that it was given
@@ -89,25 +88,23 @@ async def read_copies(schedule: Object, context: BackupContext, env: Env) -> Mem
         records = kept_records([record, *records])
     fields = {"drill": drill_state(copies), "lastDrill": records and records[0], "drills": records}
     restorable = [
-        Condition("Restorable", c["status"], c["reason"], f"{name}: {c['message']}"[:MAX_CONDITION_MESSAGE])
+        Condition(ConditionType.RESTORABLE, c["status"], c["reason"], f"{name}: {c['message']}"[:MAX_CONDITION_MESSAGE])
         for name, status in copies.items()
         for c in status.get("conditions") or ()
         if c["type"] == "Restorable"
     ]
     worst = sorted(restorable, key=lambda c: ["False", "Unknown", "True"].index(c.status))[:1]
     if worst and worst[0].status == "True" and len(restorable) < len(copies):
-        worst = [Condition("Restorable", "Unknown", "NotDrilled", "Not every member has been drilled yet.")]
+        worst = [Condition(ConditionType.RESTORABLE, "Unknown", "NotDrilled", "Not every member has been drilled yet.")]
     return MembersReport({key: value for key, value in fields.items() if value}, tuple(worst), retention_state(copies))
 
 
 async def expired_backups(schedule: str, context: BackupContext, env: Env) -> list[str]:
     """Return the parent's Backups of which the members' retention has deleted a part. The newest one stays."""
-    own = [b for b in context.backups if labels_of(b).get(SCHEDULE_LABEL) == schedule]
-    older = [b for b in [*filter(is_good_backup, own)][:-1] if not is_pinned(b)]
+    good = [b for b in context.records if b.schedule == schedule and b.is_good]
+    older = [b for b in good[:-1] if not is_pinned(b.resource)]
     if not older:
         return []
     listed = await env.kube.list("Backup", context.namespace, keep=lambda b: {"name": b["metadata"]["name"]})
     existing = {backup["name"] for backup in listed}
-    return [
-        b["metadata"]["name"] for b in older if any(m["backup"] not in existing for m in b["status"].get("members", ()))
-    ]
+    return [b.name for b in older if any(m["backup"] not in existing for m in b.status.get("members", ()))]

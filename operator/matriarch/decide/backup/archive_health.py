@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from matriarch.common.reasons import Reason
-from matriarch.decide.backup.auto_archive import explain_refusal
 from matriarch.decide.cluster import rollout
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 
 # Seconds that a completed WAL file may wait. Added to archive_timeout, a longer wait misses the promised RPO.
@@ -24,7 +23,7 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
             "Fix that and take a physical Backup to restart archiving, or set "
             "spec.backup.walArchive.enabled: false."
         )
-        return Condition("ArchivingWal", "False", "ArchiveGivenUp", message)
+        return Condition(ConditionType.ARCHIVING_WAL, "False", "ArchiveGivenUp", message)
     if not facts.desired.archives:
         return None
     holder = facts.primary
@@ -33,28 +32,29 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
             f"No WAL is archived until {holder.name} restarts with the archive's settings, so point-in-time recovery "
             f"does not cover current writes.{_hold_note(facts)}"
         )
-        return Condition("ArchivingWal", "False", "WaitingForRestart", message)
+        return Condition(ConditionType.ARCHIVING_WAL, "False", "WaitingForRestart", message)
     archive = holder.agent.archive if holder is not None and holder.agent is not None else None
     if archive is None:
         message = "No instance reports on WAL archiving yet: it starts once the primary runs in an updated Pod."
-        return Condition("ArchivingWal", "Unknown", "NotStarted", message)
+        return Condition(ConditionType.ARCHIVING_WAL, "Unknown", "NotStarted", message)
     assert holder is not None
     if archive.error:
-        error = explain_refusal(archive.error) if archive.reason == Reason.STORE_OVERWRITES else archive.error
         message = (
-            f"{holder.name} cannot archive its WAL: {error.rstrip('.')}. "
+            f"{holder.name} cannot archive its WAL: {archive.error.rstrip('.')}. "
             "It keeps retrying and discards no WAL, so "
             f"its volume fills up meanwhile.{_hold_note(facts)}"
         )
-        return Condition("ArchivingWal", "False", archive.reason or "StoreUnavailable", message)
+        return Condition(ConditionType.ARCHIVING_WAL, "False", archive.reason or "StoreUnavailable", message)
     if archive.oldest_pending > MAX_ARCHIVE_DELAY:
         message = (
             f"{holder.name} writes WAL faster than it archives it, so losing the whole cluster would lose "
             "more than a minute of writes. The store or its network is too slow, or maxRate is too low; see "
             "status.walArchive."
         )
-        return Condition("ArchivingWal", "False", "ArchiveBehind", message)
-    return Condition("ArchivingWal", "True", "Archiving", f"{holder.name} archives its WAL within a minute.")
+        return Condition(ConditionType.ARCHIVING_WAL, "False", "ArchiveBehind", message)
+    return Condition(
+        ConditionType.ARCHIVING_WAL, "True", "Archiving", f"{holder.name} archives its WAL within a minute."
+    )
 
 
 def _needs_restart(primary: Instance) -> bool:

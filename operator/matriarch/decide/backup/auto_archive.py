@@ -17,7 +17,6 @@ from datetime import datetime, timedelta
 
 TRIAL_PERIOD = timedelta(minutes=10)
 """How long storing the first file may keep failing, which allows for a brief outage of the store."""
-_OPT_IN = "walArchive.conditionalWrites"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,29 +59,6 @@ class AutoArchiveFacts:
     problem: str = ""
     unsuitable: bool = False
     """Whether the archiver refuses the store for its lack of conditional writes, and waiting cannot help."""
-
-
-def _is_from_older_image(refusal: str) -> bool:
-    """Agents report no version, but every archiver that knows the opt-in names it in its refusal."""
-    return _OPT_IN not in refusal
-
-
-def explain_refusal(refusal: str) -> str:
-    """Return the message for an archiver's StoreOverwrites error."""
-    if not _is_from_older_image(refusal):
-        return refusal
-    return (
-        f"The store does not support conditional writes (If-None-Match). An archive there needs spec.backup.{_OPT_IN}: "
-        "optional, which the primary's image ignores. Use an image of Matriarch 0.7 or later, or another store."
-    )
-
-
-def is_refusal_final(refusal: str, *, opted_in: bool, can_await_new_pods: bool) -> bool:
-    """Return whether an archiver's StoreOverwrites error will last until the user acts."""
-    if not opted_in:
-        return True
-    # A current archiver stops refusing as soon as it gets the new configuration.
-    return _is_from_older_image(refusal) and not can_await_new_pods
 
 
 def wants_to_begin(begun: AutoArchiveState | None, facts: AutoArchiveFacts) -> bool:

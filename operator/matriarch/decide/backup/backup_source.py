@@ -67,7 +67,7 @@ def choose_source(
 
 
 def _read_from(instances: tuple[SourceCandidate, ...], requested: ReadFrom | None) -> ReadFrom:
-    """One instance with an older image means that the Job may have that image too, as during a rollback."""
+    """Read the volume while an instance lacks the grants, as in a cluster that is too old or replicates one."""
     for instance in instances:
         # A replica that lags may not have replayed the grants yet, but it is not read either.
         is_usable = instance.ready and instance.role in ("primary", "replica") and _is_current(instance)

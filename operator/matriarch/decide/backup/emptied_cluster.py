@@ -6,39 +6,39 @@ The results name Backups, not files. A schedule does not prune the two Backups t
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime
 
 from matriarch.decide.backup.emptied import Emptying, RowCount, find_current_emptying
-from matriarch.decide.backup.outcome import can_attempt_restore
-from matriarch.decide.objects import Manifest, status_of
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
 
 
-def current_emptying(backups: Iterable[Manifest]) -> Emptying | None:
+def current_emptying(backups: Iterable[BackupRecord]) -> Emptying | None:
     """Return the emptying that the newest logical Backup belongs to."""
     return find_current_emptying(_row_counts(backups))
 
 
-def emptying_of(chosen: Manifest, backups: Iterable[Manifest]) -> Emptying | None:
+def emptying_of(chosen: BackupRecord, backups: Iterable[BackupRecord]) -> Emptying | None:
     """Return the emptying that this Backup belongs to.
 
     `backups` should include those of an earlier cluster of the same name, whose loss may be why this one is empty.
     """
     counts = _row_counts(backups)
     for position, count in enumerate(counts):
-        if count.backup == chosen["metadata"]["name"]:
+        if count.backup == chosen.name:
             return find_current_emptying(counts[position:])
     return None
 
 
-def _row_counts(backups: Iterable[Manifest]) -> list[RowCount]:
+def _row_counts(backups: Iterable[BackupRecord]) -> list[RowCount]:
     counts = []
-    for backup in filter(can_attempt_restore, backups):
-        status = status_of(backup)
-        if "rows" not in status or "finishedAt" not in status:
+    for backup in backups:
+        status = backup.status
+        if not backup.can_attempt_restore or "rows" not in status or backup.finished_at is None:
             continue
         count = RowCount(
-            backup=backup["metadata"]["name"],
-            finished=datetime.fromisoformat(status["finishedAt"]),
+            backup=backup.name,
+            finished=backup.finished_at,
             rows=status["rows"],
             bookkeeping_rows=status.get("bookkeepingRows", 0),
             # The status has only their number. That still distinguishes a deleted Database from an emptied one.

@@ -10,10 +10,83 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
+from matriarch.decide.objects import Manifest, annotations_of, condition_of
+from matriarch.decide.verdict import Verdict
 
 SAVED = "matriarch.dev/saved"
 """Annotation on the operator's key Secret. `true` confirms that a copy is kept outside the Kubernetes cluster."""
+FOR_VOLUMES = "matriarch.dev/for-volumes"
+"""Annotation on a key that was generated for a `local` store. Earlier releases also generated keys for buckets."""
+KEY_MISSING = "KeyMissing"
+NOT_SAVED = "NotSaved"
+
+
+def default_secret_name(cluster: str) -> str:
+    """Return the name of the Secret that holds the cluster's key, unless its spec names another one."""
+    return f"{cluster}-backup-key"
+
+
+def uses_default_key(backup: Manifest) -> bool:
+    """Return whether a cluster with this `spec.backup` needs the default Secret for a bucket."""
+    buckets = [store for store in backup.get("stores", ()) if "local" not in store]
+    return not backup.get("encryption") and any("encryption" not in store for store in buckets)
+
+
+def key_command(secret: str, entry: str | None = None, namespace: str | None = None) -> str:
+    """Return a shell command that creates the Secret and leaves its key in a file.
+
+    It never overwrites that file, which is the only copy of the key after the namespace was lost.
+    """
+    file = f"{secret.removesuffix('-key')}.key"
+    scope = f" -n {namespace}" if namespace else ""
+    return (
+        f"(umask 077; test -s {file} || openssl rand -base64 32 > {file}) && "
+        f"kubectl create secret generic {secret}{scope} --from-file={entry or 'key'}={file}"
+    )
+
+
+def check_bucket_key(
+    secret: Manifest | None, *, name: str, entry: str | None, namespace: str, cluster: str
+) -> Verdict | None:
+    """Return why the cluster may write nothing to a bucket whose key should be in this Secret, or None."""
+    if secret is not None:
+        problem = volume_key_problem(secret)
+        return Verdict.stalled(KEY_MISSING, problem) if problem else None
+    message = missing_key_message(name, entry, namespace)
+    if name == default_secret_name(cluster):
+        return Verdict.stalled(KEY_MISSING, message)
+    return Verdict.working("MissingSecret", message)  # A Secret that the user has named often follows in a moment.
+
+
+def missing_key_message(secret: str, entry: str | None, namespace: str) -> str:
+    return (
+        f"Secret {secret} must hold the encryption key of the backups, and the operator generates none for a bucket. "
+        "If the bucket has earlier backups of this cluster, use their key. Otherwise create one, and keep its file "
+        f"outside Kubernetes: {key_command(secret, entry, namespace)}"
+    )
+
+
+def volume_key_problem(secret: Manifest) -> str:
+    """Return why this key serves only stores on volumes, or an empty string if a bucket may use it."""
+    if FOR_VOLUMES not in annotations_of(secret) or is_marked_saved(secret):
+        return ""
+    name = secret["metadata"]["name"]
+    return (
+        f"The key in Secret {name} was generated for a store on a volume, and backups to a bucket need a key that "
+        f"you hold. {_saving_advice(name)}"
+    )
+
+
+def is_marked_saved(secret: Manifest) -> bool:
+    """Return whether a user has annotated the Secret to confirm that a copy of the key is kept elsewhere."""
+    return annotations_of(secret).get(SAVED, "").lower() in ("true", "yes")
+
+
+def has_only_key(cluster: Manifest | None) -> bool:
+    """Return whether the cluster's namespace holds the only key of a bucket, whose backups would be lost with it."""
+    return condition_of(cluster, "BackupKeySaved").get("reason") == NOT_SAVED
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,31 +96,40 @@ class StoreKey:
     store: str
     secret: str | None
     warning: str | None = None  # why the key is open to guessing
+    is_bucket: bool = True
+    saved: bool | None = None  # None for a key that the user supplied
 
 
-def encryption_conditions(keys: Iterable[StoreKey], *, made: str, saved: bool) -> list[Condition]:
-    """Return the BackupsEncrypted and BackupKeySaved conditions.
-
-    `made` is the Secret that the operator generates. BackupKeySaved covers only that one, because users are responsible
-    for keys that they supply.
-    """
+def encryption_conditions(keys: Iterable[StoreKey]) -> list[Condition]:
+    """Return the BackupsEncrypted and BackupKeySaved conditions. The latter covers only generated keys."""
     keys = tuple(keys)
     if not keys:
         return []
-    conditions = [_encrypted(keys)]
-    of_ours = [k.store for k in keys if k.secret == made]
-    if not of_ours:
-        return conditions
-    if saved:
+    generated = [key for key in keys if key.saved is not None]
+    return [_encrypted(keys), _saved(generated)] if generated else [_encrypted(keys)]
+
+
+def _saved(generated: list[StoreKey]) -> Condition:
+    unsaved = [key for key in generated if not key.saved]
+    if not unsaved:
         message = "A user confirmed that a copy of the encryption key is kept outside this Kubernetes cluster."
-        return [*conditions, Condition("BackupKeySaved", "True", "Saved", message)]
-    where = "" if len(of_ours) == len(keys) else f" in {_stores(of_ours)}"
+        return Condition(ConditionType.BACKUP_KEY_SAVED, "True", "Saved", message)
+    # A volume is usually lost together with its key, so only a bucket makes this a problem.
+    of_buckets = [key for key in unsaved if key.is_bucket]
+    secret = (of_buckets or unsaved)[0].secret or ""
+    stores = [key.store for key in unsaved if key.secret == secret]
     message = (
-        f"Backups{where} can be decrypted only with the key in Secret {made}, which would be lost with this "
-        f"Kubernetes cluster. Keep a copy elsewhere, then confirm it: kubectl annotate secret {made} "
-        f"{SAVED}=true"
+        f"Backups in {_stores(stores)} can be decrypted only with the key in Secret {secret}, which would be lost "
+        f"with this namespace. {_saving_advice(secret)}"
     )
-    return [*conditions, Condition("BackupKeySaved", "False", "NotSaved", message)]
+    return Condition(ConditionType.BACKUP_KEY_SAVED, "False", NOT_SAVED if of_buckets else "VolumeKeyNotSaved", message)
+
+
+def _saving_advice(secret: str) -> str:
+    return (
+        f"Keep the output of `kubectl get secret {secret} -o jsonpath='{{.data.key}}' | base64 -d` outside Kubernetes, "
+        f"then confirm it: kubectl annotate secret {secret} {SAVED}=true"
+    )
 
 
 def _encrypted(keys: tuple[StoreKey, ...]) -> Condition:
@@ -57,24 +139,27 @@ def _encrypted(keys: tuple[StoreKey, ...]) -> Condition:
             f"Backups{where} are not encrypted, as the store's encryption setting requests. Anyone with read "
             "access to the store can read them."
         )
-        return Condition("BackupsEncrypted", "False", "Plaintext", message)
+        return Condition(ConditionType.BACKUPS_ENCRYPTED, "False", "Plaintext", message)
     by_secret: dict[str, list[str]] = {}
     for key in keys:
         by_secret.setdefault(key.secret or "", []).append(key.store)
     warnings = "".join(dict.fromkeys(f" Secret {key.secret}: {key.warning}" for key in keys if key.warning))
     if len(by_secret) == 1:
         return Condition(
-            "BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted with Secret {keys[0].secret}.{warnings}"
+            ConditionType.BACKUPS_ENCRYPTED,
+            "True",
+            "Encrypted",
+            f"Backups are encrypted with Secret {keys[0].secret}.{warnings}",
         )
     each = "; ".join(f"in {_stores(stores)} with Secret {secret}" for secret, stores in by_secret.items())
-    return Condition("BackupsEncrypted", "True", "Encrypted", f"Backups are encrypted, {each}.{warnings}")
+    return Condition(ConditionType.BACKUPS_ENCRYPTED, "True", "Encrypted", f"Backups are encrypted, {each}.{warnings}")
 
 
 def _stores(names: list[str]) -> str:
     return f"store {names[0]}" if len(names) == 1 else f"stores {', '.join(names)}"
 
 
-TYPE = "BackupKeysPresent"
+TYPE = ConditionType.BACKUP_KEYS_PRESENT
 _MAX_LISTED = 3  # how many Backups a message names
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
+from matriarch.common.errors import Blame
 from matriarch.common.reasons import Reason
 
 
@@ -47,53 +48,25 @@ class FailedCheck:
 _DAMAGED_OBJECT = (Reason.MANIFEST_CORRUPT, Reason.OBJECT_CORRUPT, Reason.OBJECT_MISSING)
 
 NO_EVIDENCE = "This does not show that the backup is damaged."
-"""Ends the message of a failed check whose cause may be a difference between the two machines."""
-
-# How PostgreSQL and its tools report a lack of resources, an interruption or a lost connection.
-_TRANSIENT = (
-    *("no space left on device", "disk quota exceeded", "out of memory", "out of shared memory", "cannot allocate"),
-    *("too many open files", "input/output error", "canceling statement", "deadlock detected", "too many clients"),
-    *("connection to server", "server closed the connection", "terminating connection", "no connection to the server"),
-)
-# How they report that a file system or a build lacks something.
-_UNSUITABLE_MACHINE = (
-    *("permission denied", "read-only file system", "file too large", "not permitted", "not supported"),
-    *("invalid argument", "not implemented", "temporarily unavailable", "stale file handle"),
-)
-# A start or a load fails for countless reasons of the machine, such as its locales, libraries and build options. Only
-# these errors come from the data.
-_DAMAGED_DATA = (
-    *("PANIC:", "checkpoint record", "invalid page", "WAL ends before"),
-    *("violates check constraint", "violates foreign key constraint", "violates not-null constraint"),
-    *("violates unique constraint", "could not create unique index", "could not create exclusion constraint"),
-    *("The dump ends in the middle", "that pg_dump does not generate"),
-)
+"""Explains that a failed check may be due to a difference between the two machines."""
 
 
-def is_transient(message: str) -> bool:
-    return any(text in message.lower() for text in _TRANSIENT)
-
-
-def is_machine_fault(message: str) -> bool:
-    """Return whether the cause is, or may be, on the machine that ran the check."""
-    is_unsuitable = any(text in message.lower() for text in _UNSUITABLE_MACHINE)
-    return is_unsuitable or is_transient(message) or NO_EVIDENCE in message
-
-
-def shows_damaged_data(reason: str, message: str) -> bool:
-    """Return whether a restore or its check would have failed in this way on any machine."""
-    if is_machine_fault(message):
-        return False
-    if reason == Reason.RESTORE_FAILED:
-        return any(text in message for text in _DAMAGED_DATA)
-    return reason in (Reason.VERIFICATION_FAILED, Reason.DATABASE_CORRUPT)
-
-
-def shows_bad_backup(depth: Depth, reason: str, message: str) -> bool:
+def shows_bad_backup(depth: Depth, reason: str, blame: Blame | None) -> bool:
     """Return whether a `Corrupt` error during a check of this depth is the backup's fault.
 
     Beyond READ, a damaged object belongs to the WAL archive, which an earlier backup would need too.
     """
     if depth is Depth.READ:
         return reason in _DAMAGED_OBJECT
-    return shows_damaged_data(reason, message)
+    if blame == "machine":
+        return False
+    if reason == Reason.RESTORE_FAILED:  # A start or a load fails for countless reasons of the machine.
+        return blame == "data"
+    return reason in (Reason.VERIFICATION_FAILED, Reason.DATABASE_CORRUPT)
+
+
+def blames_backup(reason: str, blame: Blame | None) -> bool:
+    """Return whether a Job failed to restore because of the backup, and not because of the machine that tried it."""
+    if reason in (*_DAMAGED_OBJECT, Reason.BACKUP_NOT_FOUND):
+        return blame != "machine"
+    return shows_bad_backup(Depth.RESTORE, reason, blame)

@@ -11,10 +11,10 @@ compared as text.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from matriarch.common.records import Record
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.restore.recovery_window import merge_periods
 from matriarch.decide.restore.wal_gaps import WalGap
@@ -26,8 +26,7 @@ GAP_GRACE = 90.0
 """Seconds in which another instance may still archive a missing segment."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ContinuousWal:
+class ContinuousWal(Record, kw_only=True):
     """The newest run of archived WAL without a gap, from LSN `start` to `end`. Times are Unix timestamps."""
 
     place: str

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from matriarch.decide.backup.encryption import has_only_key
+
 Status = Mapping[str, Any]
 
 
@@ -17,21 +19,19 @@ def latest(backed_up_until: str | None, continuous_until: str | None) -> str | N
     return max(filter(None, (backed_up_until, continuous_until)), default=None)
 
 
-def of_sqlite(status: Status, shipped_until: str | None) -> str | None:
-    return latest(_backed_up_until(status), shipped_until)
+def of_cluster(status: Status, continuous_until: str | None) -> str | None:
+    """Stores whose only key would be lost with the cluster's namespace can restore nothing alone."""
+    if has_only_key({"status": status}):
+        return None
+    return latest(status.get("backup", {}).get("coveredUntil"), continuous_until)
 
 
 def of_shards(status: Status) -> str | None:
     """Shards can be restored together only to a common restore point."""
-    return latest(_backed_up_until(status), status.get("restorePoints", {}).get("coveredUntil"))
+    return of_cluster(status, status.get("restorePoints", {}).get("coveredUntil"))
 
 
 def of_writers(status: Status, writers: Iterable[Status]) -> str | None:
     """The writer whose archive is furthest behind may have writes that no other writer has received."""
     oldest = min((writer.get("recoverableUntil", "") for writer in writers), default=None)
-    return latest(_backed_up_until(status), oldest)
-
-
-def _backed_up_until(status: Status) -> str | None:
-    until: str | None = status.get("backup", {}).get("coveredUntil")
-    return until
+    return of_cluster(status, oldest)

@@ -74,7 +74,8 @@ class RetentionPolicy:
     daily: int | None = None
     """Keep the newest counted backup of each of this many days that have one.
 
-    `weekly` (ISO 8601 weeks), `monthly` and `yearly` work in the same way.
+    `weekly` (ISO 8601 weeks), `monthly` and `yearly` work in the same way. Without `schedule`, they count only logical
+    backups.
     """
     weekly: int | None = None
     monthly: int | None = None
@@ -230,6 +231,8 @@ def _keep_last_with_data(good: list[BackupFact], period: timedelta, now: datetim
 
 
 def _keep_by_calendar(counted: list[BackupFact], policy: RetentionPolicy) -> _Kept:
+    if policy.schedule is None:  # A base backup of a year ago would also keep a year of WAL.
+        counted = [backup for backup in counted if not backup.physical]
     for rule, number, period in (
         ("day", policy.daily, _day),
         ("week", policy.weekly, lambda time: f"{time:%G-W%V}"),

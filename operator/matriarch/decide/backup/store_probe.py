@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from matriarch.common.reasons import Reason
 from matriarch.decide.jobs import JobFacts, Result
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
@@ -47,8 +46,7 @@ def plan_probe(facts: ProbeFacts) -> ProbePlan | None:
     """Return None once the probe has passed."""
     job = facts.job
     result = facts.result
-    # A `spec.image` from before 0.7 rejects the task. Its backup is then taken without a probe.
-    has_passed = result is not None and (result.ok or result.reason == Reason.BAD_SPEC)
+    has_passed = result is not None and result.ok
     trying = Verdict.working(OperationState.CHECKING_STORE, "Trying the backup store before anything is stopped.")
     if facts.earlier_problem:  # It stays visible during the next attempt.
         trying = Verdict.working(OperationState.WAITING_FOR_STORE, facts.earlier_problem)

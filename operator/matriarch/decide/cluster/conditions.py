@@ -6,7 +6,7 @@ from datetime import datetime
 
 from matriarch.common.progress import size
 from matriarch.common.text_limits import MAX_STATUS_TEXT
-from matriarch.decide.cluster import terminating_pvcs
+from matriarch.decide.cluster import old_image, terminating_pvcs
 from matriarch.decide.cluster.assessment import (
     describe_unready_poolers,
     free_space_note,
@@ -18,6 +18,7 @@ from matriarch.decide.cluster.assessment import (
 from matriarch.decide.cluster.facts import ClusterSnapshot
 from matriarch.decide.cluster.volume_growth import unfinished_expansion
 from matriarch.decide.cluster.volume_replacement import is_outdated
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, readiness_conditions
 from matriarch.decide.ha.lease import UNKNOWN, LeaseState, describe_hold
 from matriarch.decide.instance.disk_space import how_to_add_space
@@ -56,6 +57,7 @@ def cluster_conditions(facts: ClusterSnapshot, verdict: Verdict, now: datetime) 
         _primary_slow(facts),
         _logins_succeed(facts),
         _data_intact(facts),
+        old_image.condition(facts),
         _advice(facts),
         _instance_warnings(facts),
     ]
@@ -66,13 +68,13 @@ def _available(facts: ClusterSnapshot, verdict: Verdict) -> Condition | None:
     if facts.follows:
         return None  # `decide/replica_cluster/status.py` sets Available for a replica cluster
     if not facts.serving:
-        return Condition("Available", "False", verdict.reason, verdict.message)
+        return Condition(ConditionType.AVAILABLE, "False", verdict.reason, verdict.message)
     if (full := writes_stopped(facts)) is not None:
         cause = verdict if verdict.reason in ("VolumeFull", "VolumeGrowing") else full
-        return Condition("Available", "False", cause.reason, cause.message)
+        return Condition(ConditionType.AVAILABLE, "False", cause.reason, cause.message)
     if (stuck := not_committing(facts)) is not None:
-        return Condition("Available", "False", stuck.reason, stuck.message)
-    return Condition("Available", "True", "PrimaryServes", f"{facts.holder} accepts writes.")
+        return Condition(ConditionType.AVAILABLE, "False", stuck.reason, stuck.message)
+    return Condition(ConditionType.AVAILABLE, "True", "PrimaryServes", f"{facts.holder} accepts writes.")
 
 
 def _replication(facts: ClusterSnapshot, now: datetime) -> list[Condition]:
@@ -100,7 +102,7 @@ def _volume_pressure(facts: ClusterSnapshot) -> Condition | None:
     if not details:
         return None
     fix = how_to_add_space(shared_disk=all_share_a_disk)
-    return Condition("VolumePressure", "True", "SeeMessage", f"{'; '.join(details)}. {fix}.")
+    return Condition(ConditionType.VOLUME_PRESSURE, "True", "SeeMessage", f"{'; '.join(details)}. {fix}.")
 
 
 def _volumes_expanded(facts: ClusterSnapshot) -> Condition | None:
@@ -110,14 +112,14 @@ def _volumes_expanded(facts: ClusterSnapshot) -> Condition | None:
         if instance.name in facts.desired.instances and not is_outdated(facts, instance)
     }
     if expansion := unfinished_expansion(claims, facts.desired.storage):
-        return Condition("VolumesExpanded", "False", expansion.reason, expansion.message)
+        return Condition(ConditionType.VOLUMES_EXPANDED, "False", expansion.reason, expansion.message)
     return None
 
 
 def _advice(facts: ClusterSnapshot) -> Condition | None:
     if not facts.desired.advice:
         return None
-    return Condition("Advice", "True", "ReviewSpec", " ".join(facts.desired.advice))
+    return Condition(ConditionType.ADVICE, "True", "ReviewSpec", " ".join(facts.desired.advice))
 
 
 def _instance_warnings(facts: ClusterSnapshot) -> Condition | None:
@@ -127,7 +129,7 @@ def _instance_warnings(facts: ClusterSnapshot) -> Condition | None:
             warnings += [f"{instance.name}: {warning}" for warning in instance.agent.warnings]
     if not warnings:
         return None
-    return Condition("InstanceWarnings", "True", "SeeMessage", "; ".join(warnings)[:MAX_STATUS_TEXT])
+    return Condition(ConditionType.INSTANCE_WARNINGS, "True", "SeeMessage", "; ".join(warnings)[:MAX_STATUS_TEXT])
 
 
 def possible_loss(facts: ClusterSnapshot) -> Condition | None:
@@ -153,7 +155,9 @@ def _primary_slow(facts: ClusterSnapshot) -> Condition | None:
         case _:
             reason = "SlowResponses"
             cause = "a lock or a hung process. Check pg_stat_activity and its log"
-    return Condition("PrimarySlow", "True", reason, f"{primary.name} responds slowly, probably waiting for {cause}.")
+    return Condition(
+        ConditionType.PRIMARY_SLOW, "True", reason, f"{primary.name} responds slowly, probably waiting for {cause}."
+    )
 
 
 def _logins_succeed(facts: ClusterSnapshot) -> Condition | None:
@@ -165,7 +169,7 @@ def _logins_succeed(facts: ClusterSnapshot) -> Condition | None:
                 f"Logins keep failing on {', '.join(affected)}, because {explanation}. "
                 f"`kubectl logs {affected[0]}` shows the user and the client's address."
             )
-            return Condition("LoginsSucceed", "False", reason, message)
+            return Condition(ConditionType.LOGINS_SUCCEED, "False", reason, message)
     return None
 
 
@@ -178,7 +182,7 @@ def _data_intact(facts: ClusterSnapshot) -> Condition | None:
         "an intact instance and re-clone the damaged one, or restore a backup; either clears this condition. After "
         "another kind of repair, clear it with SELECT pg_stat_reset() in that database on that instance."
     )
-    return Condition("DataIntact", "False", "ChecksumFailure", message)
+    return Condition(ConditionType.DATA_INTACT, "False", "ChecksumFailure", message)
 
 
 def _possible_loss_condition(facts: ClusterSnapshot, lease: LeaseState) -> Condition | None:
@@ -199,7 +203,7 @@ def _possible_loss_condition(facts: ClusterSnapshot, lease: LeaseState) -> Condi
         f"{loss.holder.instance} was replaced {manner} at epoch {loss.epoch}. {details} After reviewing the loss, "
         f"annotate the cluster with {LOSS_SEEN}={loss.epoch} to clear this condition."
     )
-    return Condition("PossibleLoss", "True", "ForcedTakeover" if loss.forced else "AsyncFailover", message)
+    return Condition(ConditionType.POSSIBLE_LOSS, "True", "ForcedTakeover" if loss.forced else "AsyncFailover", message)
 
 
 def _replaced_data_condition(facts: ClusterSnapshot) -> Condition | None:
@@ -219,7 +223,7 @@ def _replaced_data_condition(facts: ClusterSnapshot) -> Condition | None:
         f"Replaced data is kept and uses disk space ({locations}). Annotate the cluster with "
         f"{terminating_pvcs.FORGET_REPLACED}={uids} when it is no longer needed."
     )
-    return Condition("ReplacedDataKept", "True", "NotConfirmed", message[:MAX_STATUS_TEXT])
+    return Condition(ConditionType.REPLACED_DATA_KEPT, "True", "NotConfirmed", message[:MAX_STATUS_TEXT])
 
 
 def _replicas_healthy_condition(facts: ClusterSnapshot, now: datetime) -> Condition:
@@ -238,9 +242,9 @@ def _replicas_healthy_condition(facts: ClusterSnapshot, now: datetime) -> Condit
         if problem:
             messages.append(problem)
     if not messages:
-        return Condition("ReplicasHealthy", "True", "NothingFound", "No replica needs repair.")
+        return Condition(ConditionType.REPLICAS_HEALTHY, "True", "NothingFound", "No replica needs repair.")
     reason = faults[0][1].kind if faults else "NoStream"
-    return Condition("ReplicasHealthy", "False", reason, "; ".join(messages)[:MAX_STATUS_TEXT])
+    return Condition(ConditionType.REPLICAS_HEALTHY, "False", reason, "; ".join(messages)[:MAX_STATUS_TEXT])
 
 
 def _synchronous(facts: ClusterSnapshot) -> Condition:
@@ -249,10 +253,10 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
     assert lease is not None
     if lease.mode == "alone" and facts.desired.asynchronous:
         message = f"No replica has caught up enough yet to take over from {facts.holder}."
-        return Condition("SyncDegraded", "True", "Alone", message)
+        return Condition(ConditionType.SYNC_DEGRADED, "True", "Alone", message)
     if lease.mode == "alone" and not facts.desired.number:
         message = "Commits do not wait for replicas: all replicas are delayed or cascading, and never take over."
-        return Condition("SyncDegraded", "False", "NoneVotes", message)
+        return Condition(ConditionType.SYNC_DEGRADED, "False", "NoneVotes", message)
     if lease.mode == "alone":
         enough = (
             f"{facts.desired.number} replicas have"
@@ -263,22 +267,25 @@ def _synchronous(facts: ClusterSnapshot) -> Condition:
             f"{facts.holder} acknowledges writes alone, so they could be lost if it fails. Synchronous "
             f"replication resumes as soon as {enough} caught up."
         )
-        return Condition("SyncDegraded", "True", "Alone", message)
+        return Condition(ConditionType.SYNC_DEGRADED, "True", "Alone", message)
     streaming = len(facts.streaming_voters)
     if lease.mode == "async" and facts.desired.asynchronous:
         message = f"Replication is asynchronous, as the spec requests; {streaming} replicas are streaming."
-        return Condition("SyncDegraded", "False", "Asynchronous", message)
+        return Condition(ConditionType.SYNC_DEGRADED, "False", "Asynchronous", message)
     if lease.mode == "async":
         message = "Commits do not wait for replicas yet: fewer have caught up than the spec requires."
-        return Condition("SyncDegraded", "True", "Asynchronous", message)
+        return Condition(ConditionType.SYNC_DEGRADED, "True", "Asynchronous", message)
     if facts.serving and streaming < lease.k:
         message = f"{streaming} of {lease.k} required replicas are streaming; writes wait for the others."
-        return Condition("SyncDegraded", "True", "TooFewReplicas", message)
+        return Condition(ConditionType.SYNC_DEGRADED, "True", "TooFewReplicas", message)
     if lease.k < facts.desired.number:
         message = f"Commits wait for {lease.k} of the {facts.desired.number} requested replicas until more catch up."
-        return Condition("SyncDegraded", "True", "FewerReplicas", message)
+        return Condition(ConditionType.SYNC_DEGRADED, "True", "FewerReplicas", message)
     return Condition(
-        "SyncDegraded", "False", "Synchronous", f"Commits wait for {lease.k} of {len(lease.voters)} replicas."
+        ConditionType.SYNC_DEGRADED,
+        "False",
+        "Synchronous",
+        f"Commits wait for {lease.k} of {len(lease.voters)} replicas.",
     )
 
 
@@ -287,10 +294,10 @@ def _pooler(facts: ClusterSnapshot) -> Condition:
     unavailable = [name for name in facts.desired.poolers if name not in ready]
     if unavailable:
         return Condition(
-            "PoolerAvailable", "False", "NoPod", f"No Pod of {', '.join(unavailable)} accepts connections."
+            ConditionType.POOLER_AVAILABLE, "False", "NoPod", f"No Pod of {', '.join(unavailable)} accepts connections."
         )
     message = describe_unready_poolers(facts) or f"Connections are accepted by {', '.join(facts.desired.poolers)}."
     readers = [name for name in facts.desired.poolers if name.endswith("-ro")]
     if readers and not any(is_instance_ready(i) and i.name != facts.holder for i in facts.instances):
         message += f" {readers[0]} cannot serve queries: no replica is ready."
-    return Condition("PoolerAvailable", "True", "PodsReady", message)
+    return Condition(ConditionType.POOLER_AVAILABLE, "True", "PodsReady", message)

@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
+from matriarch.decide.database.server import DATABASE_MISSING
 from matriarch.decide.health.rules import rule_for
 from matriarch.decide.objects import condition_of, status_of
 from matriarch.decide.online_import import holds
@@ -27,6 +29,7 @@ _CLUSTER_IS_AWAITED = (
 )
 
 REPEATED_TYPES = (
+    "DatabasesPresent",
     "TablesProtected",
     "Maintained",
     "Restorable",
@@ -42,17 +45,28 @@ _SEARCH_OBSTACLES = ("DatabaseMissing", "TableMissing", "ColumnMissing", "Secret
 """These do not pass by themselves, unlike a failover or a restart of the search engine."""
 
 
+def missing_database(database: Object) -> Condition | None:
+    condition = condition_of(database, "Stalled")
+    if condition.get("reason") != DATABASE_MISSING:
+        return None
+    return _repeat(ConditionType.DATABASES_PRESENT, "Database", database, condition)
+
+
 def protection_fault(database: Object) -> Condition | None:
     """Return why a declared policy, audit trigger or redaction is not known to be in place.
 
-    Unknown counts, as for an invalid spec, unless the Database only waits for its cluster.
+    Unknown counts, as for an invalid spec, unless the Database only waits for its cluster, or its tables are gone.
     """
     condition = condition_of(database, "TablesProtected")
-    if not condition or condition["status"] == "True" or condition["reason"] in _CLUSTER_IS_AWAITED:
+    if (
+        not condition
+        or condition["status"] == "True"
+        or condition["reason"] in (*_CLUSTER_IS_AWAITED, DATABASE_MISSING)
+    ):
         return None
     name = database["metadata"]["name"]
     message = f"Database {name} declares protection that is not in place. {_details('Database', database, condition)}"
-    return Condition("TablesProtected", "False", condition["reason"], message)
+    return Condition(ConditionType.TABLES_PROTECTED, "False", condition["reason"], message)
 
 
 def maintenance_fault(schedule: Object) -> Condition | None:
@@ -64,21 +78,21 @@ def maintenance_fault(schedule: Object) -> Condition | None:
         is_paused = is_paused and condition.get("reason") != "DamageFound"
         if condition.get("status") != "False" or condition["reason"] == "NeedsAttention" or is_paused:
             return None
-    return _repeat("Maintained", "MaintenanceSchedule", schedule, condition)
+    return _repeat(ConditionType.MAINTAINED, "MaintenanceSchedule", schedule, condition)
 
 
 def drill_fault(schedule: Object) -> Condition | None:
     condition = condition_of(schedule, "Restorable")
     if condition.get("status") != "False" and condition.get("reason") != "DrillOverdue":
         return None
-    return _repeat("Restorable", "BackupSchedule", schedule, condition)
+    return _repeat(ConditionType.RESTORABLE, "BackupSchedule", schedule, condition)
 
 
 def migration_fault(migration: Object) -> Condition | None:
     """A Migration that is pending or running has no fault."""
     for kind, status in (("Failed", "True"), ("IndexesValid", "False")):
         if (condition := condition_of(migration, kind)).get("status") == status:
-            return _repeat("MigrationsApplied", "Migration", migration, condition)
+            return _repeat(ConditionType.MIGRATIONS_APPLIED, "Migration", migration, condition)
     return None
 
 
@@ -86,22 +100,24 @@ def search_fault(index: Object) -> Condition | None:
     """Return why a SearchIndex gives outdated or wrong results. Its first copy and a brief lag are no faults."""
     for kind in ("Stalled", "SlotDropped", "DocumentsRejected", "LossyMapping"):
         if (condition := condition_of(index, kind)).get("status") == "True":
-            return _repeat("SearchIndexesCurrent", "SearchIndex", index, condition)
+            return _repeat(ConditionType.SEARCH_INDEXES_CURRENT, "SearchIndex", index, condition)
 
     ready = condition_of(index, "Ready")
     if not ready or ready["reason"] in (*_CLUSTER_IS_AWAITED, *_SEARCH_STEPS):
         return None
     if ready["status"] == "False" and ready["reason"] in _SEARCH_OBSTACLES:
-        return _repeat("SearchIndexesCurrent", "SearchIndex", index, ready)
+        return _repeat(ConditionType.SEARCH_INDEXES_CURRENT, "SearchIndex", index, ready)
     if (status_of(index).get("lagSeconds") or 0) > MAX_SEARCH_LAG:
         is_streaming = ready["status"] == "True"
         reason = "Lagging" if is_streaming else ready["reason"]
         lag = f"SearchIndex {index['metadata']['name']} is more than {MAX_SEARCH_LAG // 60} minutes behind."
-        return Condition("SearchIndexesCurrent", "False", reason, f"{lag} {_details('SearchIndex', index, ready)}")
+        return Condition(
+            ConditionType.SEARCH_INDEXES_CURRENT, "False", reason, f"{lag} {_details('SearchIndex', index, ready)}"
+        )
     return None
 
 
-def _repeat(as_type: str, kind: str, resource: Object, condition: Object) -> Condition:
+def _repeat(as_type: ConditionType, kind: str, resource: Object, condition: Object) -> Condition:
     message = f"{kind} {resource['metadata']['name']}: {_details(kind, resource, condition)}"
     return Condition(as_type, "False", condition["reason"], message)
 

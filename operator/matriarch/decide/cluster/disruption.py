@@ -7,17 +7,14 @@ progress.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import datetime
 
-from matriarch.decide.cluster import rollout, switchover, terminating_pvcs, upgrade, volume_replacement
+from matriarch.decide.cluster import old_image, rollout, switchover, terminating_pvcs, upgrade, volume_replacement
 from matriarch.decide.cluster.actions import Action, BeginSwitchover, DeletePod
 from matriarch.decide.cluster.facts import ClusterSnapshot, SavedState
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Verdict
-
-_TAKEN = timedelta(minutes=2)
 
 
 def one_disruption(
@@ -43,6 +40,8 @@ def one_disruption(
     asked, memory, note = switchover.handle_request(facts, memory, now)
     if asked or busy:
         return asked, memory, note
+    if old_image.holds_rollout(facts):
+        return [], memory, note or old_image.pending_check(facts)
     if upgrade.awaits_turn(facts):
         return [], memory, note
     rolling_steps, rolling = rollout.step(facts, now)
@@ -71,29 +70,9 @@ def _hand_over_leaving(
     target = switchover.best_target(facts, among=lasting) or switchover.best_target(facts, among=staying)
     if target is None:
         message = f"The primary {facts.holder} must hand over; waiting for an eligible replica to stream."
-        verdict = Verdict.working(OperationState.SCALING, message)
-        return list(_restarted_to_hand_over(facts, lasting, now)), memory, verdict
+        return [], memory, Verdict.working(OperationState.SCALING, message)
     note = Verdict.working(OperationState.SCALING, f"{facts.holder} must hand over: switching over to {target}.")
     if switchover.is_backing_off(memory, now):
         return [], memory, switchover.note_retry_delay(memory, note, now)
     action = BeginSwitchover(facts.holder, target, "scale down")
     return [action], switchover.record_start(memory, action, now), note
-
-
-def _restarted_to_hand_over(facts: ClusterSnapshot, lasting: frozenset[str], now: datetime) -> Iterable[Action]:
-    """Replace the Pod of a leaving primary whose outdated agent does not hand over.
-
-    Older agents switch to mode `alone` as soon as the spec asks for one instance, and then have no switchover target. A
-    current agent makes a ready replica its voter within seconds.
-    """
-    holder = facts.primary
-    alone = facts.lease is not None and facts.lease.mode == "alone"
-    if not alone or holder is None or holder.pod is None or not rollout.outdated(facts, holder):
-        return
-    ready = [i.pod.ready_changed for i in facts.instances if i.name in lasting and i.pod is not None and i.pod.ready]
-    if any(since is not None and now - since >= _TAKEN for since in ready) and not terminating_pvcs.has_terminating_pvc(
-        holder
-    ):
-        yield DeletePod(
-            holder.name, holder.pod.uid, "its outdated agent does not add a voter to hand over to", replaced=True
-        )

@@ -13,6 +13,7 @@ from typing import Literal, NamedTuple
 from matriarch.decide.cluster.certificates import CertificatePlan
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.operations.holder import Operation
+from matriarch.decide.releases import Release
 
 
 class Ref(NamedTuple):
@@ -66,6 +67,7 @@ class Pod:
     uid: str
     hash: str
     restart: str | None = None
+    image: str = ""  # as it was requested, whatever a webhook made of it
     terminating: bool = False
     finished: bool = False  # the phase is Failed or Succeeded, so the Pod will never run again
     running: bool = False
@@ -165,6 +167,7 @@ class Agent:
     role: Literal["primary", "replica", "none"]
     state: str
     ready: bool
+    release: Release | None = None
     reason: str = ""
     gate_open: bool = False
     gate_reason: str = ""
@@ -233,6 +236,15 @@ class Instance:
     claim: Claim | None = None
     agent: Agent | None = None
     taken: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class NextImage:
+    """The image that the spec or the operator names for a cluster whose own image is too old."""
+
+    name: str
+    release: Release | None = None  # None until a Job or an agent has reported it
+    problem: str = ""  # why that Job gives no answer
 
 
 @dataclass(frozen=True, slots=True)
@@ -318,6 +330,7 @@ class ClusterSnapshot:
     generation: int = 0  # the generation of the spec
     crowded: bool = False  # the maximum number of other clusters is being updated for an operator upgrade
     tried_by: str = ""  # another cluster that tries the desired image first, because no Pod has been ready with it yet
+    next_image: NextImage | None = None
     closed_for: str = ""  # the operation that replaces the data in place, during which clients are refused
     policy_noted: bool = True  # the Lease records the same deletion policy as the spec
     restarts_held_until: datetime | None = None  # when the closed maintenance window opens, if restarts wait for it

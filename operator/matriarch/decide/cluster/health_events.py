@@ -16,10 +16,10 @@ from matriarch.decide.objects import Manifest, condition_of
 
 StoredCondition = Mapping[str, Any]  # empty if the condition is absent
 
-_WITH_OWN_EVENTS = ("Ready", "Restoring", "WritersConsistent", "PredecessorFound", "WritesNotRestored")
+_WITH_OWN_EVENTS = ("Ready", "Restoring", "WritersConsistent", "WritesNotRestored")
 _BAD_STATUS = {
     **{
-        kind: rule.fault_status
+        str(kind): rule.fault_status
         for kind, rule in RULES.items()
         if rule.severity != "info" and kind not in _WITH_OWN_EVENTS
     },
@@ -47,6 +47,7 @@ _REQUESTED = frozenset(
         "StartingRestored",
         "SwitchingOver",
         "Upgrading",
+        "VolumeKeyNotSaved",
         "Waking",
     }
 )

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Mapping
 
 from matriarch.decide.cluster.facts import ClusterSnapshot
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 
 ZONE_LABEL = "topology.kubernetes.io/zone"
@@ -23,9 +24,9 @@ def spread_condition(facts: ClusterSnapshot) -> Condition | None:
     # If the cluster cannot spare even one instance, no placement would help.
     spare = max(len(electable) - _survivors_needed(facts, len(electable)), 1)
     if message := _describe_crowding(nodes, spare, "node", "kubernetes.io/hostname"):
-        return Condition("InstancesSpread", "False", "QuorumOnOneNode", message)
+        return Condition(ConditionType.INSTANCES_SPREAD, "False", "QuorumOnOneNode", message)
     if message := _describe_crowding(zones, spare, "zone", ZONE_LABEL):
-        return Condition("InstancesSpread", "False", "QuorumInOneZone", message)
+        return Condition(ConditionType.INSTANCES_SPREAD, "False", "QuorumInOneZone", message)
     return None
 
 

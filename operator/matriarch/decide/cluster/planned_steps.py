@@ -10,7 +10,7 @@ from dataclasses import replace
 from datetime import datetime
 
 from matriarch.decide.backup import archive_health
-from matriarch.decide.cluster import rollout, upgrade
+from matriarch.decide.cluster import old_image, rollout, upgrade
 from matriarch.decide.cluster.actions import (
     Action,
     BeginSwitchover,
@@ -53,7 +53,8 @@ def update_saved_state(
     """Record that the change holds the cluster, from its first step until a primary serves after its last one."""
     if has_planned_step(facts, steps):
         return replace(memory, holding_since=memory.holding_since or now)
-    has_more = (upgrade.unfinished(facts) and not rollout.is_held(facts)) or facts.holder not in facts.desired.instances
+    is_held = rollout.is_held(facts) or old_image.holds_rollout(facts)
+    has_more = (upgrade.unfinished(facts) and not is_held) or facts.holder not in facts.desired.instances
     is_stopping = any(i.pod is not None and i.pod.terminating for i in facts.instances)
     return memory if has_more or is_stopping or not facts.serving else replace(memory, holding_since=None)
 

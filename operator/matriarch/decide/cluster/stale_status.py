@@ -13,9 +13,11 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any
 
+from matriarch.decide.condition_types import ConditionType
+
 Object = dict[str, Any]
 
-CONDITION = "StatusCurrent"
+CONDITION = ConditionType.STATUS_CURRENT
 """Added as False to a stale status. It is never stored."""
 PHASE = "StatusStale"
 LEASE_AHEAD = "LeaseAhead"
@@ -133,4 +135,4 @@ def _mark_stale(status: Object, reason: str, message: str, *, has_recovered: boo
         is_uncertain = condition["type"] == "Available" and (condition["status"] == "True" or has_recovered)
         if condition["type"] == "Ready" or is_uncertain:
             condition.update(status="Unknown", reason=PHASE, message=message)
-    conditions.append({"type": CONDITION, "status": "False", "reason": reason, "message": message})
+    conditions.append({"type": str(CONDITION), "status": "False", "reason": reason, "message": message})

@@ -11,7 +11,7 @@ import json
 
 from matriarch.decide.database.desired import Audit, TableName
 from matriarch.decide.database.facts import AuditTrigger, DatabaseFacts, Table
-from matriarch.decide.database.plan import Change, Plan, missing_table, stalled
+from matriarch.decide.database.plan import Change, Plan, SubjectKind, missing_table, stalled
 from matriarch.decide.database.redaction import (
     LOGGED,
     REDACTED,
@@ -36,7 +36,7 @@ TRIGGERS = {  # by name: the value of pg_trigger.tgtype, the events and the leve
 EXPIRY_BATCH = 5000
 EXPECTED_PREFIX = "Redacted columns: "  # starts the log's comment
 
-_SUBJECT = "audit log"
+_SUBJECT = SubjectKind.AUDIT_LOG.value
 _WRITTEN = "user_id, action, table_name, record_id, old_values, new_values"
 _TABLE = """CREATE TABLE {log} (
     id serial PRIMARY KEY,
@@ -178,12 +178,15 @@ def plan_audit(audit: Audit, owner: str, facts: DatabaseFacts) -> Plan:
         outdated = not log_changes and expected[str(table)] != _recorded(table, facts)
         plan += _plan_table(audit, table, facts, redaction, record if outdated else None)
     if len(present) == len(audit.tables):  # A misspelt column would put its secrets into the log unnoticed.
-        plan += [missing_table(f"redaction of {name}", f"column {name} in an audited table") for name in unknown]
+        plan += [
+            missing_table(f"{SubjectKind.REDACTION} of {name}", f"column {name} in an audited table")
+            for name in unknown
+        ]
     return plan
 
 
 def _subject(table: TableName | str) -> str:
-    return f"audit triggers of {table}"
+    return f"{SubjectKind.AUDIT_TRIGGERS} of {table}"
 
 
 def _plan_removals(audit: Audit, facts: DatabaseFacts) -> Plan:
@@ -265,7 +268,7 @@ def _plan_table(audit: Audit, name: TableName, facts: DatabaseFacts, redaction: 
             "meanwhile. Add its replacement to audit.redact or, if they hold no secrets, run "
             f"`{grant_mark(LOGGED, name, redaction.withheld)};`"
         )
-        plan.append(missing_table(f"redaction in {name}", awaited))
+        plan.append(missing_table(f"{SubjectKind.REDACTION} in {name}", awaited))
     return plan
 
 

@@ -8,13 +8,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from matriarch.decide.database.desired import DesiredDatabase, Extension, Schema
 from matriarch.decide.database.extension_scripts import ScriptPlanner
 from matriarch.decide.database.facts import AvailableExtension, DatabaseFacts, ServerFacts
-from matriarch.decide.database.libraries import restart_message
 from matriarch.decide.database.plan import Change, Pending, Plan, missing_role, stalled, waiting
 from matriarch.postgres.config.preload import EXTENSION_LIBRARIES
 from matriarch.postgres.managed_objects import INIT_MARK
 from matriarch.postgres.sql import literal, quote
 from matriarch.postgres.version import IMAGE_EXTENSIONS
 
+WAITING_FOR_RESTART = "WaitingForRestart"
 INIT_SUBJECT = "initSql"
 
 _REFUSED = {
@@ -134,7 +134,7 @@ def _extension_obstacle(
         return stalled(subject, "ExtensionConflict", conflicts[name])
     library = EXTENSION_LIBRARIES.get(name)
     if library and (library not in facts.libraries or (name == "pg_cron" and facts.cron_database != database)):
-        return waiting(subject, "WaitingForRestart", restart_message(library))
+        return waiting(subject, WAITING_FOR_RESTART, f"Waiting for the cluster to restart with the library {library}.")
     schema_owner = server.roles.get(facts.schemas.get(available.schema or "", ""))
     if available.installed_version is None and schema_owner is not None and not schema_owner.superuser:
         message = (

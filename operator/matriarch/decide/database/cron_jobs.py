@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.database.desired import TableName
 from matriarch.decide.database.plan import listed
@@ -48,7 +49,7 @@ def cron_warnings(jobs: Iterable[CronJob], definitions: Mapping[str, str], polic
         f"{listed(warnings)}. Set the tenant in the job, schedule it as a DatabaseRole with bypassRowSecurity, or "
         "delete old rows with a MaintenanceSchedule (docs/advanced/row-security.md#scheduled-jobs)."
     )
-    return [Condition("CronJobsSeeRows", "False", "FilteredByPolicy", message)]
+    return [Condition(ConditionType.CRON_JOBS_SEE_ROWS, "False", "FilteredByPolicy", message)]
 
 
 def _with_definitions(code: str, definitions: Mapping[str, str]) -> str:

@@ -83,6 +83,8 @@ class DesiredDatabase:
     init_sql: str | None = None
     row_security: tuple[RowSecurity, ...] = ()
     audit: Audit = Audit()
+    resource_uid: str = ""
+    existed_unmarked: bool = False  # a release before 0.8 saw the database, and left no mark in the server
 
     @property
     def has_policies(self) -> bool:

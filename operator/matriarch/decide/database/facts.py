@@ -27,6 +27,7 @@ class ExistingDatabase:
 class ServerFacts:
     roles: Mapping[str, Role]
     database: ExistingDatabase | None
+    marked_by: str = ""  # see `existence_mark`
 
 
 @dataclass(frozen=True, slots=True)

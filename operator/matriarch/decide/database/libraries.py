@@ -7,7 +7,9 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 
-from matriarch.common.jsonclass import decode
+import msgspec
+
+from matriarch.common.records import Record
 from matriarch.postgres.config.preload import EXTENSION_LIBRARIES
 from matriarch.postgres.managed_objects import owner_login
 from matriarch.postgres.sql import quote
@@ -23,8 +25,7 @@ _SERVE_BY_NAME = ("pg_cron", "pg_partman")  # their workers find the database th
 _WORKERS_WITH_CRON = "40"
 
 
-@dataclass(frozen=True, slots=True, order=True)
-class ExtensionUse:
+class ExtensionUse(Record, order=True):
     """An extension in one database."""
 
     extension: str
@@ -50,7 +51,7 @@ def decode_uses(annotation: str | None) -> list[ExtensionUse]:
     try:
         records = json.loads(annotation or "[]")
         # 0.3.0 did not write `superuser_jobs`, and always ran such jobs.
-        return [decode(ExtensionUse, {"superuser_jobs": r["extension"] == "pg_cron", **r}) for r in records]
+        return [msgspec.convert({"superuser_jobs": r["extension"] == "pg_cron", **r}, ExtensionUse) for r in records]
     except (ValueError, TypeError, KeyError):
         return []
 
@@ -99,8 +100,3 @@ def use_conflict(use: ExtensionUse, uses: Sequence[ExtensionUse], parameters: Ma
 
 def _fits_parameter(value: str) -> bool:
     return not re.search(r"[\r\n\0]", value)
-
-
-def restart_message(library: str) -> str:
-    """Return a Database's message about a pending restart. A Migration looks for it while the Database is stalled."""
-    return f"Waiting for the cluster to restart with the library {library}."

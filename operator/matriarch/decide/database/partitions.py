@@ -13,10 +13,11 @@ TimescaleDB rejects FORCE on a chunk, and a foreign table cannot have row securi
 
 from __future__ import annotations
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.database.desired import DesiredDatabase, TableName
 from matriarch.decide.database.facts import DatabaseFacts
-from matriarch.decide.database.plan import Change, Plan, listed
+from matriarch.decide.database.plan import Change, Plan, SubjectKind, listed
 from matriarch.postgres.managed_objects import POLICY_MARK
 from matriarch.postgres.managed_objects import ROW_SECURITY_SCHEMA as SCHEMA
 from matriarch.postgres.sql import literal
@@ -296,7 +297,7 @@ def plan_partition_triggers(desired: DesiredDatabase, facts: DatabaseFacts) -> P
             f"ALTER EVENT TRIGGER {name} ENABLE ALWAYS",
         ]
     was_damaged = exists and not facts.partition_functions
-    return [Change("row security of partitions", tuple(statements), is_routine=not was_damaged)]
+    return [Change(f"{SubjectKind.ROW_SECURITY} of partitions", tuple(statements), is_routine=not was_damaged)]
 
 
 def protect_partitions(table: TableName) -> str:
@@ -320,4 +321,8 @@ def partition_warnings(desired: DesiredDatabase, facts: DatabaseFacts) -> list[C
                 f"The policies of {entry.table} do not apply to a query that names "
                 f"{listed(table.unprotectable_partitions)}. Use local tables that the database's owner owns."
             )
-    return [Condition("PartitionsProtected", "False", "UnsupportedPartition", " ".join(messages))] if messages else []
+    return (
+        [Condition(ConditionType.PARTITIONS_PROTECTED, "False", "UnsupportedPartition", " ".join(messages))]
+        if messages
+        else []
+    )

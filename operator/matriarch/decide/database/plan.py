@@ -4,10 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from enum import StrEnum
 
 from matriarch.decide.verdict import Verdict
 
 _NAMES_SHOWN = 20
+
+
+class SubjectKind(StrEnum):
+    """The start of the names of those subjects that rules treat differently. A Database's status stores the names."""
+
+    ROLE = "role"
+    ROW_SECURITY = "row security"
+    AUDIT_LOG = "audit log"
+    AUDIT_TRIGGERS = "audit triggers"
+    REDACTION = "redaction"
 
 
 @dataclass(frozen=True, slots=True)

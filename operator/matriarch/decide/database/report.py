@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.database.plan import Pending
+from matriarch.decide.database.plan import Pending, SubjectKind
 from matriarch.decide.verdict import Readiness, Verdict
 
 _SEVERITY = (Readiness.STALLED, Readiness.WORKING, Readiness.READY)
@@ -50,19 +51,20 @@ def extra_conditions(outcome: Outcome, *, protects_tables: bool) -> list[Conditi
     conditions = list(outcome.warnings)
     verdict = overall_verdict(outcome)
     if verdict.reason == "Conflict":
-        conditions.append(Condition("Conflict", "True", verdict.reason, verdict.message))
+        conditions.append(Condition(ConditionType.CONFLICT, "True", verdict.reason, verdict.message))
     if outcome.locale_difference:
-        conditions.append(Condition("LocaleMatches", "False", "LocaleDiffers", outcome.locale_difference))
+        conditions.append(Condition(ConditionType.LOCALE_MATCHES, "False", "LocaleDiffers", outcome.locale_difference))
     if not protects_tables:
         return conditions
-    tables = [item for item in outcome.pending if item.subject.startswith(("row security", "audit", "redaction"))]
+    protections = (SubjectKind.ROW_SECURITY, SubjectKind.AUDIT_LOG, SubjectKind.AUDIT_TRIGGERS, SubjectKind.REDACTION)
+    tables = [item for item in outcome.pending if item.subject.startswith(protections)]
     if not outcome.complete:
-        return [*conditions, Condition("TablesProtected", "Unknown", verdict.reason, verdict.message)]
+        return [*conditions, Condition(ConditionType.TABLES_PROTECTED, "Unknown", verdict.reason, verdict.message)]
     if problem := _most_severe(tables):
-        return [*conditions, Condition("TablesProtected", "False", problem.reason, problem.message)]
+        return [*conditions, Condition(ConditionType.TABLES_PROTECTED, "False", problem.reason, problem.message)]
     return [
         *conditions,
-        Condition("TablesProtected", "True", "Applied", "All policies and audit triggers are in place."),
+        Condition(ConditionType.TABLES_PROTECTED, "True", "Applied", "All policies and audit triggers are in place."),
     ]
 
 

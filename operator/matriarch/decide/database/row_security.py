@@ -11,7 +11,7 @@ import hashlib
 from matriarch.decide.database.desired import DesiredDatabase, Policy, RowSecurity, TableName
 from matriarch.decide.database.facts import DatabaseFacts, ExistingPolicy, ServerFacts, Table
 from matriarch.decide.database.partitions import protect_partitions
-from matriarch.decide.database.plan import Change, Plan, missing_role, missing_table
+from matriarch.decide.database.plan import Change, Plan, SubjectKind, missing_role, missing_table
 from matriarch.postgres.managed_objects import POLICY_MARK
 from matriarch.postgres.sql import literal, quote
 
@@ -24,7 +24,7 @@ def plan_row_security(desired: DesiredDatabase, server: ServerFacts, facts: Data
     """Plan one transaction per table, so that no query sees a table with only some of its policies."""
     plan: Plan = []
     for entry in desired.row_security:
-        subject = f"row security of {entry.table}"
+        subject = f"{SubjectKind.ROW_SECURITY} of {entry.table}"
         table = facts.tables.get(entry.table)
         roles = [role for policy in entry.policies for role in policy.roles if role not in server.roles]
         if table is None:
@@ -38,6 +38,16 @@ def plan_row_security(desired: DesiredDatabase, server: ServerFacts, facts: Data
         elif table.has_outdated_partitions and entry.policies:
             plan.append(Change(subject, (protect_partitions(entry.table),), as_owner=True))
     return plan
+
+
+def awaited_tables(desired: DesiredDatabase, facts: DatabaseFacts) -> list[TableName]:
+    """Return the existing tables whose declared policies are not in place, also on their partitions."""
+    awaited = []
+    for entry in desired.row_security:
+        table = facts.tables.get(entry.table)
+        if entry.policies and table is not None and (table.has_outdated_partitions or not _is_in_place(entry, table)):
+            awaited.append(entry.table)
+    return awaited
 
 
 def _is_in_place(entry: RowSecurity, table: Table) -> bool:

@@ -1,15 +1,23 @@
-"""Plan the objects that belong to the whole server: the database itself and the operator's roles for it."""
+"""Plan the objects that belong to the whole server: the database itself and the operator's roles for it.
+
+A database that existed is never created again, empty. The record of its existence is a mark in the server and not in
+the resource's status, so it shares the data's fate: a new cluster, a restore to an earlier time and a failover that
+lost the creation all lack it. The mark has the resource's UID, so a new resource starts again.
+"""
 
 from __future__ import annotations
 
 import re
+import shlex
 
 from matriarch.decide.database.desired import DesiredDatabase
 from matriarch.decide.database.facts import ExistingDatabase, ServerFacts
-from matriarch.decide.database.plan import Change, Plan, missing_role, stalled
+from matriarch.decide.database.plan import Change, Plan, SubjectKind, missing_role, stalled
 from matriarch.postgres.config.locale import DEFAULT_LOCALE
-from matriarch.postgres.managed_objects import AUDIT_OWNER, AUDIT_WRITER, owner_login
+from matriarch.postgres.managed_objects import AUDIT_OWNER, AUDIT_WRITER, MARK_HOLDER, existence_mark, owner_login
 from matriarch.postgres.sql import literal, quote
+
+DATABASE_MISSING = "DatabaseMissing"
 
 
 def effective_owner(desired: DesiredDatabase, facts: ServerFacts) -> str:
@@ -19,6 +27,8 @@ def effective_owner(desired: DesiredDatabase, facts: ServerFacts) -> str:
 def plan_server(desired: DesiredDatabase, facts: ServerFacts) -> Plan:
     """Return the changes that must all succeed before the database's contents are planned."""
     subject = f"database {desired.name}"
+    if facts.database is None and _has_existed(desired, facts):
+        return [stalled(subject, DATABASE_MISSING, _missing_message(desired))]
     owner = effective_owner(desired, facts)
     if owner not in facts.roles:
         return [missing_role(subject, owner)]
@@ -28,24 +38,42 @@ def plan_server(desired: DesiredDatabase, facts: ServerFacts) -> Plan:
             "from a spec must not run with such privileges. Set owner to another role."
         )
         return [stalled(subject, "OwnerIsSuperuser", message)]
-    if facts.database is None and desired.is_application_database:
-        message = (
-            f"The cluster's application database {desired.name} was dropped or renamed. An empty replacement would "
-            "take the application's writes, so none is created. Restore it, or create it by hand."
-        )
-        return [stalled(subject, "DatabaseMissing", message)]
     plan: Plan = []
     if facts.database is None:
         create = f"CREATE DATABASE {quote(desired.name)} OWNER {quote(owner)}{_locale_options(desired)}"
         plan.append(Change(subject, (create,)))
     elif facts.database.owner != owner:
         plan.append(Change(subject, (f"ALTER DATABASE {quote(desired.name)} OWNER TO {quote(owner)}",)))
+    if facts.marked_by != desired.resource_uid:
+        plan.append(Change(subject, _mark(desired), is_routine=True))
     if desired.init_sql or desired.row_security or any(e.name == "pg_partman" for e in desired.extensions):
         plan += _plan_owner_login(owner, facts)
     if desired.audit.tables:
         missing = [role for role in (AUDIT_OWNER, AUDIT_WRITER) if role not in facts.roles]
-        plan += [Change(f"role {role}", (f"CREATE ROLE {role} NOLOGIN",)) for role in missing]
+        plan += [Change(f"{SubjectKind.ROLE} {role}", (f"CREATE ROLE {role} NOLOGIN",)) for role in missing]
     return plan
+
+
+def _has_existed(desired: DesiredDatabase, facts: ServerFacts) -> bool:
+    is_marked = bool(facts.marked_by) and facts.marked_by == desired.resource_uid
+    return is_marked or desired.existed_unmarked or desired.is_application_database
+
+
+def _missing_message(desired: DesiredDatabase) -> str:
+    start_empty = "create it by hand" if desired.is_application_database else "delete this Database and create it again"
+    return (
+        f"The database {desired.name} was dropped or renamed. An empty one would take the application's writes, so "
+        "none is created. Restore it with `matriarch restore --in-place`: alone from a logical backup, with "
+        f"`--database {shlex.quote(desired.name)}`, or with the whole cluster to a `--target-time` before the loss. "
+        f"To start empty, {start_empty}."
+    )
+
+
+def _mark(desired: DesiredDatabase) -> tuple[str, ...]:
+    return (
+        f"SELECT pg_advisory_xact_lock(hashtext({literal(MARK_HOLDER)}))",  # All marks are in one row of a catalog.
+        f"ALTER ROLE {MARK_HOLDER} SET {existence_mark(desired.name)} = {literal(desired.resource_uid)}",
+    )
 
 
 def _locale_options(desired: DesiredDatabase) -> str:
@@ -71,7 +99,7 @@ def _plan_owner_login(owner: str, facts: ServerFacts) -> Plan:
         f"GRANT {quote(owner)} TO {name} WITH INHERIT TRUE, SET TRUE",
         f"ALTER ROLE {name} SET role = {literal(owner)}",  # so that the owner owns what pg_partman's worker creates
     )
-    return [Change(f"role {name}", statements)]
+    return [Change(f"{SubjectKind.ROLE} {name}", statements)]
 
 
 def locale_difference(desired: DesiredDatabase, existing: ExistingDatabase | None) -> str | None:

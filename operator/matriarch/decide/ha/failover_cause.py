@@ -49,5 +49,5 @@ def crash_cause(signal_number: int, *, out_of_memory: bool) -> str:
 
 
 def describe_cause(cause: str, old_primary: str) -> str:
-    """Return one sentence, or an empty string if the cause is unknown, as after an election by older agents."""
+    """Return one sentence, or an empty string if the cause is unknown."""
     return f"{DESCRIPTIONS[cause].format(old_primary)}." if cause in DESCRIPTIONS else ""

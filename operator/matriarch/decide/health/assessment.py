@@ -11,6 +11,9 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from matriarch.common.progress import duration, size
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.encryption import NOT_SAVED
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.rules import RULES, rule_for
 from matriarch.decide.objects import rfc3339
@@ -19,7 +22,7 @@ from matriarch.reports.health import Assessment, Problem
 MAX_LAG_BYTES = 256 << 20
 MAX_LAG_SECONDS = 60.0
 _DAY = 86_400
-_ORDER = {kind: position for position, kind in enumerate(RULES)}
+_ORDER = {str(kind): position for position, kind in enumerate(RULES)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +70,7 @@ def find_problems(conditions: Iterable[Condition], cluster: str | None = None) -
         problem = Problem(
             severity=rule.severity,
             area=rule.area,
-            type=condition.type,
+            type=str(condition.type),
             reason=condition.reason,
             message=condition.message or condition.reason,
             next_step=rule.next_step.format(name=f" {cluster}" if cluster else ""),
@@ -85,20 +88,27 @@ def find_problems(conditions: Iterable[Condition], cluster: str | None = None) -
 def node_conditions(nodes: Iterable[Node]) -> Iterator[Condition]:
     for node in nodes:
         if not node.connected:
-            yield Condition("InstanceReady", "False", "NotConnected", f"{node.name} is not connected.")
+            yield Condition(ConditionType.INSTANCE_READY, "False", "NotConnected", f"{node.name} is not connected.")
         elif node.fault is not None:
-            yield Condition("InstanceReady", "False", "NotReady", f"{node.name} is not ready: {node.fault}.")
+            yield Condition(
+                ConditionType.INSTANCE_READY, "False", "NotReady", f"{node.name} is not ready: {node.fault}."
+            )
 
         # The time alone proves nothing, because it also grows while the primary is idle.
         lag_bytes = node.lag_bytes or 0
         is_late = lag_bytes > 0 and (node.lag_seconds or 0) >= MAX_LAG_SECONDS
         if not node.delayed and (lag_bytes >= MAX_LAG_BYTES or is_late):
             seconds = f" and {duration(node.lag_seconds)}" if node.lag_seconds else ""
-            yield Condition("ReplicaCurrent", "False", "Lagging", f"{node.name} is {size(lag_bytes)}{seconds} behind.")
+            yield Condition(
+                ConditionType.REPLICA_CURRENT, "False", "Lagging", f"{node.name} is {size(lag_bytes)}{seconds} behind."
+            )
 
 
 def _describe_loss(facts: HealthFacts) -> str:
     until = facts.recoverable_until
+    key_reasons = {condition.reason for condition in facts.conditions if condition.type == "BackupKeySaved"}
+    if until is None and key_reasons & {NOT_SAVED, Reason.KEY_NOT_SAVED}:
+        return "All data could be lost now: the only key of the backups is kept with the database."
     if until is None:
         return "All data could be lost now: no backup is known to be restorable."
     source = "it is recoverable" if facts.is_continuous else "it has only backups, which are recoverable"

@@ -10,9 +10,12 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from matriarch.decide.backup import recovery_point
+from matriarch.decide.backup.encryption import has_only_key
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, Node, assess, find_problems
 from matriarch.decide.objects import Manifest, condition_of, parse_time, status_of
+from matriarch.decide.restore.scheduled_jobs import held_jobs
 from matriarch.reports.health import Assessment
 
 NEXT_RUN_GRACE = timedelta(minutes=15)
@@ -22,7 +25,7 @@ _UNREADABLE_STORE = frozenset({
     "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured", "StoreInaccessible",
     "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",
 })  # fmt: skip
-_NOT_REPORTED = Condition("Ready", "False", "NotReported", "The operator has not reported a state yet.")
+_NOT_REPORTED = Condition(ConditionType.READY, "False", "NotReported", "The operator has not reported a state yet.")
 _MEMBER_BACKUP_TYPES = ("ArchivingWal", "WalContinuous", "StoreIntact")
 _NOT_CONTINUOUS = ("NotEnabled", "ArchiveGivenUp")
 
@@ -33,7 +36,7 @@ def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
     is_sqlite = cluster.get("spec", {}).get("engine") == "sqlite"  # Available describes its only instance.
     facts = HealthFacts(
         now=now,
-        conditions=(*conditions, *_missed_run(parse_time(backup.get("nextRun")), now)),
+        conditions=(*conditions, *_missed_run(parse_time(backup.get("nextRun")), now), *held_jobs(cluster)),
         nodes=() if is_sqlite else nodes_of(cluster),
         cluster=cluster["metadata"]["name"],
         recoverable_until=_recoverable_until(cluster),
@@ -45,8 +48,8 @@ def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
 
 def conditions_of(cluster: Manifest) -> list[Condition]:
     return [
-        Condition(entry["type"], entry.get("status", "Unknown"), entry.get("reason", ""), entry.get("message") or "")
-        for entry in status_of(cluster).get("conditions") or ()
+        Condition(ConditionType(c["type"]), c.get("status", "Unknown"), c.get("reason", ""), c.get("message") or "")
+        for c in status_of(cluster).get("conditions") or ()
     ]
 
 
@@ -77,13 +80,15 @@ def _missed_run(next_run: datetime | None, now: datetime) -> Iterator[Condition]
     """A stopped operator leaves every condition as it was, so only the clock reveals that backups have stopped."""
     if next_run is not None and next_run + NEXT_RUN_GRACE < now:
         message = f"The backup of {next_run:%Y-%m-%dT%H:%M:%SZ} has not started: check that the operator is running."
-        yield Condition("BackupHealthy", "False", "Overdue", message)
+        yield Condition(ConditionType.BACKUP_HEALTHY, "False", "Overdue", message)
 
 
 def _recoverable_until(cluster: Manifest) -> datetime | None:
     """The status records what the stores hold. That counts only while they and the key can be read."""
     status = status_of(cluster)
     backup = status.get("backup") or {}
+    if has_only_key(cluster):
+        return None
     # With several stores, the one that BackupHealthy names may not hold the newest backup.
     has_several_stores = len(backup.get("stores") or ()) > 1
     for kind in ("ArchivingWal", "Shipping") if has_several_stores else ("BackupHealthy", "ArchivingWal", "Shipping"):
@@ -114,5 +119,5 @@ def member_backup_fault(members: Iterable[Manifest]) -> Condition | None:
         conditions = [condition for condition in conditions_of(member) if condition.type in _MEMBER_BACKUP_TYPES]
         for problem in find_problems(conditions):
             message = f"Member {member['metadata']['name']}: {problem.message}"
-            return Condition("BackupHealthy", "False", "MemberUnprotected", message)
+            return Condition(ConditionType.BACKUP_HEALTHY, "False", "MemberUnprotected", message)
     return None

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from matriarch.decide.condition_types import ConditionType as Type
 from matriarch.reports.health import Area, Severity
 
 
@@ -29,80 +30,100 @@ _AS_DESCRIBED = "Correct what the message names."
 _REACH_SOURCE = "Correct what the message names, or check the source's address, its pg_hba.conf and the network."
 
 # Problems of one severity are listed in this order.
-RULES: Mapping[str, Rule] = {
-    "StatusCurrent": Rule("database", "warning", "Check the operator's Pods and log."),
-    "Available": Rule("database", "critical", "Read the database's log."),
-    "Stalled": Rule("database", "critical", "This needs manual intervention, as the message describes.", "True"),
-    "Ready": Rule("database", "warning", "If this lasts, run `matriarch doctor{name}`."),
-    "Restoring": Rule("database", "warning", "Wait until the Restore is complete.", "True"),
-    "PoolerAvailable": Rule("database", "warning", "Read the pooler's log."),
-    "PrimarySlow": Rule("database", "warning", "A failover would not help; remove the cause.", "True"),
-    "DataIntact": Rule("data", "critical", "Check the disk, then run `matriarch inspect integrity{name}`."),
-    "WritersConsistent": Rule("data", "critical", "Compare and repair the writers with `matriarch writers`."),
-    "PossibleLoss": Rule("data", "warning", "Check which writes are missing, then acknowledge the loss.", "True"),
-    "PredecessorFound": Rule("data", "warning", "`matriarch backups --store STORE` lists its backups.", "True"),
-    "WritesNotRestored": Rule("data", "warning", _SEE_GAPS, "True"),
-    "FollowsSource": Rule("replication", "critical", _REACH_SOURCE),
-    "ReplicasHealthy": Rule("replication", "critical", "Read the replica's log, and check the path to its upstream."),
-    "SyncDegraded": Rule("replication", "warning", "Bring the missing replicas back.", "True"),
-    "InstanceReady": Rule("replication", "critical", "Read the instance's log."),
-    "ReplicaCurrent": Rule("replication", "warning", "Check the replica's disk, CPU, network and long queries."),
-    "BackupKeysPresent": Rule("backups", "critical", "Put the key back from its saved copy."),
-    "BackupHealthy": Rule("backups", "critical", _BACK_UP),
-    "StoreIntact": Rule("backups", "critical", "Find out what deleted the data, then run `matriarch backup{name}`."),
-    "ArchivingWal": Rule("backups", "critical", "Remove the cause. The WAL that waits is then archived."),
-    "WalContinuous": Rule("backups", "critical", "Take a physical backup."),
-    "Shipping": Rule("backups", "critical", "Remove the cause. The changes that wait are then stored."),
-    "Restorable": Rule("backups", "critical", "Remove the cause, then repeat the drill with `matriarch drill`."),
-    "ObjectivesMet": Rule("backups", "warning", "Follow the message, or change spec.objectives."),
-    "WalExpiry": Rule("backups", "warning", "Remove the cause, or the archive keeps growing."),
-    "VolumePressure": Rule("storage", "warning", "Grow the volume.", "True"),
-    "VolumesExpanded": Rule("storage", "warning", "Read the PVC's events."),
-    "MigrationsApplied": Rule("migrations", "critical", "Run `matriarch doctor migrations{name}`."),
-    "ImportHealthy": Rule("migrations", "warning", "Read the Import's status."),
-    "TablesProtected": Rule("security", "critical", "Correct the Database, or deploy the migration that it waits for."),
-    "LoginsSucceed": Rule("security", "warning", "Find the client with `matriarch logs{name}`."),
-    "OwnCertificate": Rule("security", "warning", "Correct the Secret of spec.tls."),
-    "Maintained": Rule("maintenance", "critical", "Remove the cause, then run `matriarch maintain{name}`."),
-    "InstanceWarnings": Rule("maintenance", "warning", _AS_DESCRIBED, "True"),
-    "SearchIndexesCurrent": Rule("search", "warning", "Read the SearchIndex's status. Searches may miss changes."),
-    "CacheAvailable": Rule("search", "warning", "Read the events of the cache's Pod."),
+RULES: Mapping[Type, Rule] = {
+    Type.STATUS_CURRENT: Rule("database", "warning", "Check the operator's Pods and log."),
+    Type.AVAILABLE: Rule("database", "critical", "Read the database's log."),
+    Type.STALLED: Rule("database", "critical", "This needs manual intervention, as the message describes.", "True"),
+    Type.IMAGE_SUPPORTED: Rule("database", "critical", "Upgrade the image one release at a time."),
+    Type.READY: Rule("database", "warning", "If this lasts, run `matriarch doctor{name}`."),
+    Type.RESTORING: Rule("database", "warning", "Wait until the Restore is complete.", "True"),
+    Type.POOLER_AVAILABLE: Rule("database", "warning", "Read the pooler's log."),
+    Type.PRIMARY_SLOW: Rule("database", "warning", "A failover would not help; remove the cause.", "True"),
+    Type.DATABASES_PRESENT: Rule(
+        "data", "critical", "Find a backup from before the loss with `matriarch backups{name}`."
+    ),
+    Type.DATA_INTACT: Rule("data", "critical", "Check the disk, then run `matriarch inspect integrity{name}`."),
+    Type.WRITERS_CONSISTENT: Rule("data", "critical", "Compare and repair the writers with `matriarch writers`."),
+    Type.POSSIBLE_LOSS: Rule("data", "warning", "Check which writes are missing, then acknowledge the loss.", "True"),
+    Type.WRITES_NOT_RESTORED: Rule("data", "warning", _SEE_GAPS, "True"),
+    Type.FOLLOWS_SOURCE: Rule("replication", "critical", _REACH_SOURCE),
+    Type.REPLICAS_HEALTHY: Rule(
+        "replication", "critical", "Read the replica's log, and check the path to its upstream."
+    ),
+    Type.SYNC_DEGRADED: Rule("replication", "warning", "Bring the missing replicas back.", "True"),
+    Type.INSTANCE_READY: Rule("replication", "critical", "Read the instance's log."),
+    Type.REPLICA_CURRENT: Rule("replication", "warning", "Check the replica's disk, CPU, network and long queries."),
+    Type.BACKUP_KEYS_PRESENT: Rule("backups", "critical", "Put the key back from its saved copy."),
+    Type.BACKUP_KEY_SAVED: Rule("backups", "critical", "Save a copy of the key outside Kubernetes."),
+    Type.BACKUP_HEALTHY: Rule("backups", "critical", _BACK_UP),
+    Type.STORE_INTACT: Rule(
+        "backups", "critical", "Find out what deleted the data, then run `matriarch backup{name}`."
+    ),
+    Type.ARCHIVING_WAL: Rule("backups", "critical", "Remove the cause. The WAL that waits is then archived."),
+    Type.WAL_CONTINUOUS: Rule("backups", "critical", "Take a physical backup."),
+    Type.SHIPPING: Rule("backups", "critical", "Remove the cause. The changes that wait are then stored."),
+    Type.RESTORABLE: Rule("backups", "critical", "Remove the cause, then repeat the drill with `matriarch drill`."),
+    Type.OBJECTIVES_MET: Rule("backups", "warning", "Follow the message, or change spec.objectives."),
+    Type.OUTSIDE_WORK_TREE: Rule("backups", "warning", "Run `matriarch init`, which makes a copy outside it."),
+    Type.WAL_EXPIRY: Rule("backups", "warning", "Remove the cause, or the archive keeps growing."),
+    Type.VOLUME_PRESSURE: Rule("storage", "warning", "Grow the volume.", "True"),
+    Type.VOLUMES_EXPANDED: Rule("storage", "warning", "Read the PVC's events."),
+    Type.MIGRATIONS_APPLIED: Rule("migrations", "critical", "Run `matriarch doctor migrations{name}`."),
+    Type.IMPORT_HEALTHY: Rule("migrations", "warning", "Read the Import's status."),
+    Type.TABLES_PROTECTED: Rule(
+        "security", "critical", "Correct the Database, or deploy the migration that it waits for."
+    ),
+    Type.LOGINS_SUCCEED: Rule("security", "warning", "Find the client with `matriarch logs{name}`."),
+    Type.OWN_CERTIFICATE: Rule("security", "warning", "Correct the Secret of spec.tls."),
+    Type.MAINTAINED: Rule("maintenance", "critical", "Remove the cause, then run `matriarch maintain{name}`."),
+    Type.SCHEDULED_JOBS_HELD: Rule(
+        "maintenance", "warning", "Review the jobs. Release them if you keep this copy.", "True"
+    ),
+    Type.INSTANCE_WARNINGS: Rule("maintenance", "warning", _AS_DESCRIBED, "True"),
+    Type.SEARCH_INDEXES_CURRENT: Rule("search", "warning", "Read the SearchIndex's status. Searches may miss changes."),
+    Type.CACHE_AVAILABLE: Rule("search", "warning", "Read the events of the cache's Pod."),
     # Advice
-    "Advice": Rule("database", "info", "Review the setting.", "True"),
-    "DataChecked": Rule("data", "info", "If this lasts, run `matriarch inspect integrity`."),
-    "InstancesSpread": Rule("replication", "info", "Spread the instances, one replica at a time."),
-    "BackupKeySaved": Rule("backups", "info", "Save a copy of the key outside Kubernetes."),
-    "BackupsEncrypted": Rule("backups", "info", "Turn encryption on, unless the store encrypts."),
-    "BackupsOffsite": Rule("backups", "info", "Add a bucket, as with BACKUP_S3_BUCKET."),
-    "ReplacedDataKept": Rule("storage", "info", "Release the data when you no longer need it.", "True"),
+    Type.ADVICE: Rule("database", "info", "Review the setting.", "True"),
+    Type.DATA_CHECKED: Rule("data", "info", "If this lasts, run `matriarch inspect integrity`."),
+    Type.INSTANCES_SPREAD: Rule("replication", "info", "Spread the instances, one replica at a time."),
+    Type.BACKUPS_ENCRYPTED: Rule("backups", "info", "Turn encryption on, unless the store encrypts."),
+    Type.BACKUPS_OFFSITE: Rule("backups", "info", "Add a bucket, as with BACKUP_S3_BUCKET."),
+    Type.REPLACED_DATA_KEPT: Rule("storage", "info", "Release the data when you no longer need it.", "True"),
+    Type.AUTOSCALING: Rule("database", "info", _AS_DESCRIBED),
 }
-_OTHER = Rule("database", "info", _AS_DESCRIBED)
+_OF_ANOTHER_RELEASE = Rule("database", "info", _AS_DESCRIBED)
 
-_NO_FAULT_TYPES = frozenset({"Reconciling", "Waiting", "Hibernated"})
+NO_FAULT_TYPES = frozenset({Type.RECONCILING, Type.WAITING, Type.HIBERNATED})
+OF_OTHER_RESOURCES = frozenset({
+    Type.COMPLETE, Type.CONFLICT, Type.CRON_JOBS_SEE_ROWS, Type.DOCUMENTS_REJECTED, Type.FAILED, Type.INDEXES_VALID,
+    Type.LOCALE_MATCHES, Type.LOSSY_MAPPING, Type.PARTITIONS_PROTECTED, Type.SLOT_DROPPED, Type.SUSPECT, Type.SUSPENDED,
+})  # fmt: skip
+"""A database never has these. `cluster/dependants.py` repeats the faults among them under a type with a rule."""
 _CHOSEN_REASONS = frozenset({"ReplicaCluster", "Hibernated", "Hibernating", "NotEnabled"})
 """These conditions are False because the user has asked for it."""
-_REPEATED = frozenset({("Ready", "SourceAway")})
+_REPEATED = frozenset({(Type.READY, "SourceAway")})
 """`FollowsSource` reports the same fault."""
 
-_SEVERITY_BY_REASON: Mapping[tuple[str, str], Severity] = {
-    ("Ready", "AgentsUnreachable"): "critical",
-    ("SyncDegraded", "TooFewReplicas"): "critical",
-    ("VolumesExpanded", "ExpansionFailed"): "critical",
-    ("VolumesExpanded", "ExpansionPending"): "info",
-    ("BackupHealthy", "NoBackupYet"): "warning",
-    ("BackupKeysPresent", "EarlierKeyMissing"): "warning",
-    ("Shipping", "Starting"): "warning",
-    ("Shipping", "HostedDatabase"): "warning",
-    ("Shipping", "ArchivedElsewhere"): "info",
-    ("Shipping", "AlreadyRunning"): "info",
-    ("Shipping", "WaitingForBackup"): "warning",
-    ("Restorable", "DrillOverdue"): "warning",
-    ("Restorable", "DrillNotCompleted"): "warning",
-    ("MigrationsApplied", "MigrationMissing"): "warning",
-    ("MigrationsApplied", "InvalidIndexes"): "warning",
-    ("Maintained", "TaskUnfinished"): "warning",
-    ("Maintained", "LastRunFailed"): "warning",
-    ("OwnCertificate", "Distributing"): "info",
+_SEVERITY_BY_REASON: Mapping[tuple[Type, str], Severity] = {
+    (Type.READY, "AgentsUnreachable"): "critical",
+    (Type.SYNC_DEGRADED, "TooFewReplicas"): "critical",
+    (Type.VOLUMES_EXPANDED, "ExpansionFailed"): "critical",
+    (Type.VOLUMES_EXPANDED, "ExpansionPending"): "info",
+    (Type.BACKUP_HEALTHY, "NoBackupYet"): "warning",
+    (Type.BACKUP_KEYS_PRESENT, "EarlierKeyMissing"): "warning",
+    (Type.BACKUP_KEY_SAVED, "VolumeKeyNotSaved"): "info",
+    (Type.SHIPPING, "Starting"): "warning",
+    (Type.SHIPPING, "HostedDatabase"): "warning",
+    (Type.SHIPPING, "ArchivedElsewhere"): "info",
+    (Type.SHIPPING, "AlreadyRunning"): "info",
+    (Type.SHIPPING, "WaitingForBackup"): "warning",
+    (Type.RESTORABLE, "DrillOverdue"): "warning",
+    (Type.RESTORABLE, "DrillNotCompleted"): "warning",
+    (Type.MIGRATIONS_APPLIED, "MigrationMissing"): "warning",
+    (Type.MIGRATIONS_APPLIED, "InvalidIndexes"): "warning",
+    (Type.MAINTAINED, "TaskUnfinished"): "warning",
+    (Type.MAINTAINED, "LastRunFailed"): "warning",
+    (Type.OWN_CERTIFICATE, "Distributing"): "info",
 }
 
 STORE_REASONS = frozenset({
@@ -140,9 +161,11 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "SchemasOmitted": "Let the role read them again, then run `matriarch backup`. Otherwise this lasts for a week.",
     "ClockSkewed": "Correct the clock, then run `matriarch backup{name}`.",
     "MemberUnprotected": "Run `matriarch status` for that member.",
-    "BackupsLost": RULES["StoreIntact"].next_step,
-    "KeyGone": RULES["BackupKeysPresent"].next_step,
+    "BackupsLost": RULES[Type.STORE_INTACT].next_step,
+    "KeyGone": RULES[Type.BACKUP_KEYS_PRESENT].next_step,
     "KeyReplaced": _ROTATE,
+    "KeyNotSaved": "Save the key on another machine, and acknowledge that.",
+    "StoreInWorkTree": "Add a bucket, or a directory outside the project, to BACKUP_STORE.",
     "EarlierKeyMissing": _ROTATE,
 }
 _OTHER_STEPS: Mapping[str, str] = {
@@ -157,11 +180,11 @@ _OTHER_STEPS: Mapping[str, str] = {
 }
 
 
-def rule_for(kind: str, status: str, reason: str) -> Rule | None:
+def rule_for(kind: Type, status: str, reason: str) -> Rule | None:
     """Return the rule for a condition with this type, status and reason, or None if it reports no fault."""
-    if kind in _NO_FAULT_TYPES or reason in _CHOSEN_REASONS or (kind, reason) in _REPEATED:
+    if kind in NO_FAULT_TYPES or reason in _CHOSEN_REASONS or (kind, reason) in _REPEATED:
         return None
-    rule = RULES.get(kind, _OTHER)
+    rule = RULES.get(kind, _OF_ANOTHER_RELEASE)
     if status != rule.fault_status and reason != "NoBackupYet":  # That one is Unknown, but nothing can be restored.
         return None
     steps = _BACKUP_STEPS if rule.area == "backups" else _OTHER_STEPS

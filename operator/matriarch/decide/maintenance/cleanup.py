@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
 from matriarch.common.errors import Refused
-from matriarch.common.jsonclass import LEFT_OUT
+from matriarch.common.records import Record
 from matriarch.common.time_columns import PAST_COLUMN, means_expiry
 from matriarch.decide.epoch_units import Unit
 
@@ -17,19 +16,18 @@ MAX_DAYS = 36_500
 _RULE = re.compile(r"(?:([^.]+)\.)?([^.]+)\.([^.:]+)(?::([0-9]{1,5})d?)?((?::(?:unit|zone)=[^.:=]+)*)")
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Cleanup:
+class Cleanup(Record, kw_only=True):
     """Jobs receive this in their task, so the field names are JSON keys."""
 
     table: str
     column: str
-    # None: the user stated no age. The key is then omitted, which an older image reads as 0.
-    older_than_days: int | None = field(default=None, metadata=LEFT_OUT)
+    # None: the user stated no age.
+    older_than_days: int | None = None
     schema: str | None = None  # None: the search path
     database: str | None = None  # None: the application's
     task: str = "cleanup"  # or old-data
-    unit: Unit | None = field(default=None, metadata=LEFT_OUT)  # of numbers
-    time_zone: str | None = field(default=None, metadata=LEFT_OUT)  # of times without an offset
+    unit: Unit | None = None  # of numbers
+    time_zone: str | None = None  # of times without an offset
 
     @property
     def label(self) -> str:

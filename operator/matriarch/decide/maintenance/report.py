@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from datetime import datetime
 from typing import Literal
 
-from matriarch.common.documents import from_document, to_document
+import msgspec
+
 from matriarch.common.progress import size
+from matriarch.common.records import Document, MutableDocument
 from matriarch.decide.maintenance.tasks import TASKS
 from matriarch.reports.insights import Finding
 
@@ -30,14 +32,13 @@ _GAINS = {
 }
 
 
-@dataclass(slots=True)
-class TaskResult:
+class TaskResult(MutableDocument):
     """What one task did. It is filled in while the task runs, so an interrupted task still reports its work."""
 
     name: str
     outcome: Outcome = "done"
     lines: tuple[str, ...] = ()
-    gains: dict[str, int] = field(default_factory=dict)
+    gains: dict[str, int] = msgspec.field(default_factory=dict)
     findings: tuple[Finding, ...] = ()
 
     def log(self, line: str, outcome: Outcome | None = None) -> TaskResult:
@@ -62,8 +63,7 @@ class TaskResult:
         return self.name == "integrity" and any(finding.severity == "critical" for finding in self.findings)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RunReport:
+class RunReport(Document, kw_only=True):
     subject: str
     """The cluster or the database."""
     started_at: str
@@ -100,7 +100,7 @@ def build_report(
 
 def parse_report(document: object) -> RunReport:
     """Return a stored report. Raises ValueError if it is not valid, because users can edit its file or ConfigMap."""
-    report = from_document(RunReport, document)
+    report = msgspec.convert(document, RunReport)
     try:
         datetime.fromisoformat(report.finished_at)
         _rebuilt(report, report.tasks)  # This uses the lines, gains and findings of every task.
@@ -181,7 +181,7 @@ def bounded(tasks: Sequence[TaskResult]) -> tuple[TaskResult, ...]:
     """Shorten the tasks until they fit into MAX_BYTES."""
     for entries in (MAX_ENTRIES, 8, 3, 1):
         shortened = tuple(_bounded_task(task, entries) for task in tasks)
-        if len(json.dumps(to_document(shortened))) <= MAX_BYTES:
+        if len(json.dumps(msgspec.to_builtins(shortened))) <= MAX_BYTES:
             break
     return shortened
 

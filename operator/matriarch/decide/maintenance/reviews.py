@@ -68,7 +68,7 @@ def _health(insights: Insights, result: TaskResult) -> None:
 def _index_review(insights: Insights, result: TaskResult) -> None:
     _findings(insights, result)
     result.log(f"Findings about indexes and unused space: {len(result.findings)}.")
-    result.lines += tuple(note for note in insights.report.notes if "index" in note.lower())
+    result.lines += insights.report.remarks
 
 
 def _slow_queries(insights: Insights, result: TaskResult) -> None:
@@ -95,7 +95,7 @@ def _error_log(insights: Insights, result: TaskResult) -> None:
     earlier = [p for p in counted if p.time <= since]
 
     def total(point: MetricPoint, count: int | None, rate: float | None) -> float:
-        """An older monitor has recorded only the rate."""
+        """A history that an earlier release stored has only the rate."""
         return (rate or 0) * min(step, max(insights.report.time - point.time, 0)) if count is None else count
 
     errors = round(sum(total(p, p.errors, p.errors_per_second) for p in recent))

@@ -20,13 +20,15 @@ class MigrationStep(StrEnum):
 
     CHECK = "Check"
     BASE_BACKUP = "BaseBackup"
-    """Takes a physical backup while the application runs. It is the only one of its run that may be full."""
+    """Takes a backup while the application runs: for the rehearsal, or as the base of incremental ones."""
     CATCH_UP = "CatchUp"
     """Takes incremental backups while the application runs, until one is recent."""
     STOP_APPLICATION = "StopApplication"
     BACKUP = "Backup"
     REHEARSE = "Rehearse"
     DEPLOY = "Deploy"
+    AWAIT_POLICIES = "AwaitPolicies"
+    """Waits until the tables have the row security that their Database declares."""
     RESTORE = "Restore"
     START_APPLICATION = "StartApplication"
     INSPECT = "Inspect"
@@ -54,6 +56,7 @@ class Run:
     step_started_at: datetime | None = None
     created: bool = False
     check_only: bool = False
+    harmless: bool = False
     resolve: str | None = None
     selector: dict[str, str] | None = None
     early_backups: int | None = None
@@ -89,7 +92,8 @@ class MigrationFacts:
 
     backs_up: bool = True
     physical: bool = False
-    rehearses: bool = False
+    rehearse: bool | None = None
+    """None leaves the choice to `should_rehearse`."""
     restores: bool = False
     restores_one_database: bool = False
     own_tool: bool = False
@@ -102,8 +106,13 @@ class MigrationFacts:
     """Why no run can start now, such as a missing cluster or ConfigMap."""
     awaited_extensions: str | None = None
     """A message about extensions that the Database declares and has not installed yet."""
+    declares_policies: bool = False
+    awaited_policies: str | None = None
+    """In the step AwaitPolicies, a message about the tables that lack their declared policies."""
     failed_migrations: tuple[str, ...] = ()
     """Those that the history records as failed, as far as it is known."""
+    rolled_back: tuple[str, ...] = ()
+    """Those of `failed_migrations` that left nothing behind."""
     cluster_exists: bool = True
     operations: tuple[Operation, ...] = ()
     """The cluster's operations, in the steps that may have to wait for one."""
@@ -124,6 +133,8 @@ class MigrationFacts:
     """The result of the step's Job, once it has finished."""
     untouched: bool = False
     """The result proves that the deploy changed nothing."""
+    harmless: bool = False
+    """The result proves that the pending migrations need no rehearsal. An image of 0.7 never reports that."""
     pending: int | None = None
     """The number of pending migrations according to the result; None if it does not tell."""
     refused: str | None = None

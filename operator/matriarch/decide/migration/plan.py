@@ -1,9 +1,10 @@
 """Decide the next step of a Migration.
 
-A run checks the history, stops the application if asked, takes a backup, rehearses, and deploys. It stops the
-application only once the store has accepted a write. Every step before the deploy leaves the database unchanged, so a
-newer revision can cut it short. Once the deploy's Job exists, the run is finished first. Each step is recorded in the
-status before anything is done for it, so a restarted controller continues where the previous one stopped.
+A run checks the history, takes a backup, rehearses if needed, and deploys. If it must stop the application, it does so
+after the rehearsal and once the store has accepted a write, and takes its last backup then. Every step before the
+deploy leaves the database unchanged, so a newer revision can cut it short. Once the deploy's Job exists, the run is
+finished first. Each step is recorded in the status before anything is done for it, so a restarted controller continues
+where the previous one stopped.
 
 With a physical backup, the work that grows with the database comes before the application stops; see `backups.py`.
 """
@@ -16,9 +17,10 @@ from datetime import timedelta
 from matriarch.common.plural import counted
 from matriarch.decide.backup.store_probe import ProbePlan, plan_probe
 from matriarch.decide.jobs import Phase, why_failed
-from matriarch.decide.migration.advice import physical_rollback, with_next_step
+from matriarch.decide.migration.advice import how_to_run_again, physical_rollback
 from matriarch.decide.migration.backups import needs_catch_up
 from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, MigrationStep, Run
+from matriarch.decide.migration.rehearsal import should_rehearse, without_rehearsal_advice
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.application import APPLICATION_STOP_TIMEOUT
@@ -31,9 +33,11 @@ MISSING_APPLICATION = "MissingApplication"
 INTERRUPTED = "DeployInterrupted"
 """The deploy's Job ended without a result, so only the database can tell what was applied."""
 
+POLICY_TIMEOUT = timedelta(minutes=5)
 STORE_TIMEOUT = timedelta(hours=24)
 """How long a run waits for its store. A release should not stop the application days after it was requested."""
 
+_DESTRUCTIVE = "DestructiveMigration"
 _UNCHANGED = "No migration was applied."
 _READ_ONLY_STEPS = (
     MigrationStep.CHECK,
@@ -51,6 +55,7 @@ _PROGRESS = {
     MigrationStep.BACKUP: ("BackingUp", "Backing up the database."),
     MigrationStep.REHEARSE: ("Rehearsing", "Running the migrations on a restored copy."),
     MigrationStep.DEPLOY: ("Deploying", "Applying the migrations."),
+    MigrationStep.AWAIT_POLICIES: ("WaitingForPolicies", "Waiting for row security."),
     MigrationStep.RESTORE: ("Restoring", "The deploy failed; restoring the backup."),
     MigrationStep.START_APPLICATION: ("StartingApplication", "Starting the application."),
     MigrationStep.INSPECT: ("Inspecting", "Reading the migration history again."),
@@ -77,6 +82,8 @@ def plan_migration(facts: MigrationFacts) -> MigrationPlan:
             return _rehearse(facts, run)
         case MigrationStep.DEPLOY:
             return _deploy(facts, run)
+        case MigrationStep.AWAIT_POLICIES:
+            return _await_policies(facts, run)
         case MigrationStep.RESTORE:
             return _restore(facts, run)
         case MigrationStep.START_APPLICATION:
@@ -92,6 +99,7 @@ def holds_application(step: str | None) -> bool:
         MigrationStep.BACKUP,
         MigrationStep.REHEARSE,
         MigrationStep.DEPLOY,
+        MigrationStep.AWAIT_POLICIES,
         MigrationStep.RESTORE,
     )
 
@@ -168,13 +176,13 @@ def _reason_to_stop(facts: MigrationFacts, run: Run) -> Failure | None:
 def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if facts.job is None and (waiting := _wait_for_turn(facts, run, beside_backups=True)) is not None:
         return waiting
-    run = replace(run, created=True)
+    run = replace(run, created=True, harmless=facts.harmless)
     if (unfinished := _job_step(facts, run, "check")) is not None:
         failure = unfinished.step_failure  # The check reads only the text. A rehearsal shows what is really lost.
-        if not (facts.rehearses and failure is not None and failure.reason == "DestructiveMigration"):
+        if not (_rehearses(facts, run) and failure is not None and failure.reason == _DESTRUCTIVE):
             return unfinished
     if facts.pending == 0:
-        return _finish(facts, run)
+        return _enter(facts, run, MigrationStep.AWAIT_POLICIES) if facts.declares_policies else _finish(facts, run)
     if run.check_only:
         pending = "pending migrations" if facts.pending is None else counted(facts.pending, "pending migration")
         message = f"The database was restored, and has {pending} again."
@@ -188,7 +196,7 @@ def _check(facts: MigrationFacts, run: Run) -> MigrationPlan:
         return _enter(facts, run, MigrationStep.BACKUP if facts.backs_up else MigrationStep.DEPLOY)
     if facts.probe is not None and (probe := plan_probe(facts.probe)) is not None:
         return _wait_for_store(facts, run, probe)
-    if facts.physical:
+    if facts.physical or _rehearses(facts, run):
         return _enter(facts, replace(run, early_backups=1), MigrationStep.BASE_BACKUP)
     return _enter_stop(facts, run)
 
@@ -234,13 +242,23 @@ def _backup(facts: MigrationFacts, run: Run) -> MigrationPlan:
         )
         return _fail(facts, run, Failure("OtherDatabases", message))
     is_first_backup = run.step is MigrationStep.BASE_BACKUP or run.early_backups is None
-    if facts.rehearses and is_first_backup:
+    if _rehearses(facts, run) and is_first_backup:
         return _enter(facts, run, MigrationStep.REHEARSE)
     return _approach_deploy(facts, run)
 
 
 def _rehearse(facts: MigrationFacts, run: Run) -> MigrationPlan:
-    return _job_step(facts, run, "rehearsal") or _approach_deploy(facts, run)
+    unfinished = _job_step(facts, run, "rehearsal")
+    if unfinished is None:
+        return _approach_deploy(facts, run)
+    failure = unfinished.step_failure
+    if failure is None or failure.reason == _DESTRUCTIVE:
+        return unfinished
+    return _fail(facts, run, _with_note(failure, without_rehearsal_advice("rehearse: false")))
+
+
+def _rehearses(facts: MigrationFacts, run: Run) -> bool:
+    return should_rehearse(facts.rehearse, backs_up=facts.backs_up, is_harmless=run.harmless)
 
 
 def _approach_deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
@@ -251,7 +269,7 @@ def _approach_deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if (waiting := _wait_for_turn(facts, run, beside_backups=False)) is not None:
         return waiting
     assert run.early_backups is not None
-    if needs_catch_up(facts.backup, run.early_backups, facts.now):
+    if facts.physical and needs_catch_up(facts.backup, run.early_backups, facts.now):
         return _enter(facts, replace(run, early_backups=run.early_backups + 1), MigrationStep.CATCH_UP)
     return _enter_stop(facts, run)
 
@@ -271,7 +289,7 @@ def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
         ends = state is WaitState.NOT_STARTED or facts.data_replaced  # its next Pod would change the restored data
         return _stay_in_step(run, Action.DELETE_JOB if ends else None, job.waiting or _follow(job.name))
     if state is WaitState.SUCCEEDED:
-        return _finish_run(facts, run)
+        return _after_changes(facts, run)
     if facts.job_has_pods:
         return _stay_in_step(run, detail="Waiting for the Pod of the deploy to stop.")
     if facts.data_replaced:
@@ -290,7 +308,27 @@ def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if facts.restores:
         note = "The backup was not restored, because the application was scaled up and may have written since."
         failure = _with_note(failure, note)
-    return _fail(facts, run, failure)
+    return replace(_after_changes(facts, replace(run, error=failure)), step_failure=failure)
+
+
+def _after_changes(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    if facts.declares_policies:
+        return _enter(facts, run, MigrationStep.AWAIT_POLICIES)
+    return _finish_run(facts, run)
+
+
+def _await_policies(facts: MigrationFacts, run: Run) -> MigrationPlan:
+    """The application stays stopped even after the timeout, because it would show every tenant's rows."""
+    if facts.awaited_policies is None:
+        return _finish_run(facts, run)
+    if facts.now - (run.step_started_at or facts.now) <= POLICY_TIMEOUT:
+        return _stay_in_step(run, detail=facts.awaited_policies)
+    if run.revision != facts.revision:  # The next run may add what the policies need.
+        return _fail(facts, run, run.error or Failure(SUPERSEDED, facts.awaited_policies))
+    message = f"{facts.awaited_policies} Correct the Database, and the Migration continues."
+    if run.selector is not None:
+        message += " The application stays stopped. A change of the Migration starts it without these policies."
+    return MigrationPlan(run, Verdict.stalled("PoliciesNotApplied", message))
 
 
 def _restore(facts: MigrationFacts, run: Run) -> MigrationPlan:
@@ -381,8 +419,9 @@ def _final_verdict(facts: MigrationFacts, run: Run) -> Verdict:
     if run.error.reason == MISSING_APPLICATION:
         next_step = "The Migration continues once the application exists. Otherwise correct or remove the selector."
         return Verdict.stalled(MISSING_APPLICATION, f"{run.error.message} {next_step}")
-    message = with_next_step(run.error.message, next(iter(facts.failed_migrations), None))
-    return Verdict.stalled(run.error.reason, message)
+    failed = next(iter(facts.failed_migrations), None)
+    next_step = how_to_run_again(run.error.reason, failed, is_rolled_back=failed in facts.rolled_back)
+    return Verdict.stalled(run.error.reason, f"{run.error.message} {next_step}".strip())
 
 
 def _stay_in_step(run: Run, action: Action | None = None, detail: str = "") -> MigrationPlan:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import status_of
 from matriarch.decide.operations.holder import IMPORT_CLOSED, IMPORT_WRITABLE, Operation, OperationKind, find_holder
@@ -18,7 +19,7 @@ from matriarch.decide.verdict import Verdict
 Object = Mapping[str, Any]
 
 HELD = "ImportInProgress"
-CONDITION = "ImportHealthy"
+CONDITION = ConditionType.IMPORT_HEALTHY
 
 
 def side_of(resource: Object, cluster: str) -> str | None:

@@ -158,6 +158,8 @@ def _migration(migration: _Resource) -> Iterator[Operation]:
             allows.add(MAINTENANCE)
         if migration.is_waiting or not run.get("created"):
             queued_at = datetime.fromisoformat(run["startedAt"])
+    elif step == MigrationStep.AWAIT_POLICIES:  # The schema is complete, and the step only reads the catalog.
+        allows |= STOPS | {BACKUP, MAINTENANCE}
     elif migration.is_waiting:  # for a rollout or a change of the members, which may need any of these
         allows |= STOPS | {BACKUP}
     elif step == MigrationStep.DEPLOY:

@@ -8,6 +8,8 @@ from datetime import datetime
 from enum import StrEnum
 from typing import Any
 
+from matriarch.decide.backup.record import BackupRecord
+
 
 class Scenario(StrEnum):
     CORRUPTION = "corruption"
@@ -53,6 +55,7 @@ class Instance:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
     uid: str = ""
+    created_at: datetime | None = None
     sqlite: bool = False
     topology: str = ""
     """`multi-primary` or `sharded` for a cluster that consists of member clusters."""
@@ -92,20 +95,6 @@ class Cluster:
     rpo_objective: int | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Backup:
-    """A complete Backup in which no page failed its checksum."""
-
-    name: str
-    finished: datetime
-    physical: bool
-    store: str
-    in_bucket: bool = True
-    sqlite: bool = False
-    system_identifier: str = ""
-    schedule: str = ""
-
-
 @dataclass(frozen=True, slots=True)
 class SiteAddress:
     context: str | None
@@ -131,7 +120,7 @@ class Diagnosis:
     now: datetime
     cluster: Cluster | None
     """None if the DatabaseCluster does not exist."""
-    backups: tuple[Backup, ...] = ()
+    backups: tuple[BackupRecord, ...] = ()
     used_names: frozenset[str] = frozenset()
     """Names of DatabaseClusters in the namespace, and of deleted ones whose volumes remain."""
     routed_services: frozenset[str] = frozenset()

@@ -56,7 +56,7 @@ def plan_recovery(request: Request, diagnosis: Diagnosis) -> Plan:
 def _is_sqlite(diagnosis: Diagnosis) -> bool:
     if diagnosis.cluster is not None:
         return diagnosis.cluster.sqlite
-    return any(backup.sqlite for backup in diagnosis.backups)
+    return any(backup.is_sqlite for backup in diagnosis.backups)
 
 
 def _check(request: Request, diagnosis: Diagnosis) -> None:
@@ -72,7 +72,7 @@ def _check(request: Request, diagnosis: Diagnosis) -> None:
             reason="UnsupportedByEngine",
         )
     if cluster is None:
-        if not diagnosis.backups and request.restore_spec is None:
+        if not any(backup.is_good for backup in diagnosis.backups) and request.restore_spec is None:
             raise Refused(
                 f"This namespace has no DatabaseCluster {name} and no good Backup of it. Check the name, or give "
                 "--restore-file to restore from a store (docs/backup/emergencies.md).",

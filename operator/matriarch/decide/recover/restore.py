@@ -7,11 +7,19 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from matriarch.common.errors import Refused
-from matriarch.decide.recover.diagnosis import Backup, Diagnosis, Request, Scenario
+from matriarch.decide.backup.choice import (
+    DATA_REPLACED,
+    SourceCluster,
+    choose_backup,
+    may_precede,
+    of_current_data,
+    parse_target,
+)
+from matriarch.decide.backup.record import BackupRecord, newest_backup
+from matriarch.decide.recover.diagnosis import Diagnosis, Request, Scenario
 from matriarch.decide.recover.steps import Action, RecoveryStep
 
 _CLUSTER_NAME = re.compile(r"[a-z]([-a-z0-9]{0,38}[a-z0-9])?")
-_FINISH_PRECISION = timedelta(seconds=1)  # a Backup's status has whole seconds
 
 
 def restore_step(request: Request, diagnosis: Diagnosis) -> RecoveryStep:
@@ -28,6 +36,9 @@ def restore_step(request: Request, diagnosis: Diagnosis) -> RecoveryStep:
     spec["target"] = {**spec.get("target", {}), "cluster": target}
     if request.in_place:
         spec["inPlace"] = {"confirm": target}
+    elif request.scenario is Scenario.HARDWARE and diagnosis.cluster and not (request.before or request.backup):
+        # The operator would take this for a copy, because the resource of the lost cluster still exists.
+        spec["target"].setdefault("holdScheduledJobs", False)
     return RecoveryStep(Action.RESTORE, target, {"name": f"{target}-{diagnosis.now:%Y%m%d-%H%M%S}", "spec": spec})
 
 
@@ -71,22 +82,31 @@ def _from_file(request: Request) -> dict[str, Any]:
 def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
     """Prefer a backup from which archived changes can be replayed, because that loses the least."""
     before = request.before
-    backups = _eligible_backups(request, diagnosis)
-    early_enough = [backup for backup in backups if before is None or backup.finished + _FINISH_PRECISION < before]
-    replayable = [backup for backup in backups if _is_replayable(backup, diagnosis)]
+    recovery_target = _recovery_target(before)
+    target = parse_target(recovery_target)
+    assert target is not None
+    present = _source_cluster(request, diagnosis)
+    backups = [backup for backup in diagnosis.backups if backup.is_complete and request.backup in (None, backup.name)]
+    if before is None:  # Backups from before an in-place restore hold abandoned data.
+        backups = of_current_data(backups, present)
 
-    is_sqlite = diagnosis.cluster is not None and diagnosis.cluster.sqlite
-    bases = [backup for backup in replayable if is_sqlite or backup in early_enough]
-    if bases:
-        return {"source": {"backup": {"name": bases[-1].name}}, "recoveryTarget": _recovery_target(before)}
+    replayable = [backup for backup in backups if _is_replayable(backup, diagnosis)]
+    try:
+        base = choose_backup(replayable, target, present)
+        return {"source": {"backup": {"name": base.name}}, "recoveryTarget": recovery_target}
+    except Refused as refusal:
+        if refusal.reason == DATA_REPLACED:
+            raise
 
     # The store keeps a schedule's backups for longer than their Backup resources exist.
-    schedules = [backup.schedule for backup in replayable if backup.schedule]
-    if schedules and request.backup is None:
-        return {"source": {"schedule": {"name": schedules[-1]}}, "recoveryTarget": _recovery_target(before)}
+    scheduled = newest_backup(backup for backup in replayable if backup.is_good and backup.schedule)
+    if scheduled is not None and request.backup is None:
+        return {"source": {"schedule": {"name": scheduled.schedule}}, "recoveryTarget": recovery_target}
 
-    if early_enough:
-        return {"source": {"backup": {"name": early_enough[-1].name}}}
+    if early_enough := [backup for backup in backups if backup.is_good and may_precede(backup, target)]:
+        # With a name or a time, the user has decided which side of an emptying to restore.
+        history = () if before or request.backup else diagnosis.backups
+        return {"source": {"backup": {"name": choose_backup(early_enough, None, present, history=history).name}}}
 
     named = f" named {request.backup}" if request.backup else ""
     when = f" from before {before.isoformat()}" if before else ""
@@ -97,22 +117,19 @@ def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
     )
 
 
-def _eligible_backups(request: Request, diagnosis: Diagnosis) -> list[Backup]:
-    """Return the backups among which the recovery chooses, oldest first."""
-    backups = sorted(diagnosis.backups, key=lambda backup: (backup.finished, backup.name))
-    if request.backup is not None:
-        return [backup for backup in backups if backup.name == request.backup]
-    if request.before is not None or diagnosis.cluster is None:
-        return backups
-    # Backups from before an in-place restore hold abandoned data.
-    current = [backup for backup in backups if backup.system_identifier == diagnosis.cluster.system_identifier]
-    return current or backups
+def _source_cluster(request: Request, diagnosis: Diagnosis) -> SourceCluster:
+    cluster = diagnosis.cluster
+    if cluster is None or request.backup is not None:  # A named Backup may be of data that was replaced.
+        return SourceCluster()
+    return SourceCluster(
+        created_at=cluster.created_at, system_identifier=cluster.system_identifier, archive_store=cluster.archive_store
+    )
 
 
-def _is_replayable(backup: Backup, diagnosis: Diagnosis) -> bool:
+def _is_replayable(backup: BackupRecord, diagnosis: Diagnosis) -> bool:
     cluster = diagnosis.cluster
     if cluster is None:  # a physical backup to a bucket starts WAL archiving by default
-        return backup.physical and backup.in_bucket
+        return backup.is_physical and backup.in_bucket
     if cluster.sqlite:
         return bool(cluster.archive_store)
-    return backup.physical and backup.store == cluster.archive_store
+    return backup.is_physical and backup.store == cluster.archive_store

@@ -6,6 +6,7 @@ from datetime import UTC
 
 from matriarch.decide.cluster.assessment import describe
 from matriarch.decide.cluster.facts import ClusterSnapshot, Site
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.verdict import Verdict
 
@@ -41,11 +42,11 @@ def assess(facts: ClusterSnapshot) -> Verdict | None:
 def conditions(facts: ClusterSnapshot) -> list[Condition]:
     """Return the conditions that only a replica cluster has, or that differ for it."""
     message = f"This is a replica cluster of {facts.desired.source} and accepts no writes."
-    result = [Condition("Available", "False", "ReplicaCluster", message)]
+    result = [Condition(ConditionType.AVAILABLE, "False", "ReplicaCluster", message)]
     if not facts.desired.replica:  # a user is waiting for writes here, and must learn why there are none yet
         result = [
             Condition(
-                "Available",
+                ConditionType.AVAILABLE,
                 "False",
                 "Promoting",
                 "This cluster is waiting for its promotion and accepts no writes yet.",
@@ -54,19 +55,27 @@ def conditions(facts: ClusterSnapshot) -> list[Condition]:
     site = _site(facts)
     if facts.serving and site.streaming:
         result.append(
-            Condition("FollowsSource", "True", "Streaming", f"{facts.holder} streams from {facts.desired.source}.")
+            Condition(
+                ConditionType.FOLLOWS_SOURCE,
+                "True",
+                "Streaming",
+                f"{facts.holder} streams from {facts.desired.source}.",
+            )
         )
     elif facts.serving and site.replays and facts.desired.replica:
-        result.append(Condition("FollowsSource", "True", "ReplayingArchive", _replaying(facts, site)))
+        result.append(Condition(ConditionType.FOLLOWS_SOURCE, "True", "ReplayingArchive", _replaying(facts, site)))
     elif not facts.desired.replica:
         result.append(
             Condition(
-                "FollowsSource", "False", "Promoting", site.message or "This cluster is waiting for its promotion."
+                ConditionType.FOLLOWS_SOURCE,
+                "False",
+                "Promoting",
+                site.message or "This cluster is waiting for its promotion.",
             )
         )
     else:
         problem = site.problem or f"the designated primary {facts.holder} is not streaming"
-        result.append(Condition("FollowsSource", "False", "NoStream", f"{problem}."))
+        result.append(Condition(ConditionType.FOLLOWS_SOURCE, "False", "NoStream", f"{problem}."))
     return result
 
 

@@ -13,7 +13,6 @@ from dataclasses import replace
 from datetime import timedelta
 
 from matriarch.decide.backup.store_probe import plan_probe
-from matriarch.decide.operations.states import OperationState
 from matriarch.decide.restore.facts import RestoreFacts, RestorePlan, RestoreStep, StepState
 from matriarch.decide.restore.steps import done, failed, in_progress, is_overdue
 from matriarch.decide.verdict import Verdict
@@ -85,8 +84,6 @@ _NEVER = {"ClosingDoor": "DoorDoesNotClose"}
 
 def _open_gates_verdict(facts: RestoreFacts) -> Verdict | None:
     """Return a verdict that names the instances that still admit clients or might, or None if there are none."""
-    if facts.unaware:
-        return check_agent_versions(facts)
     holder = facts.hold.instance if facts.hold is not None else ""
     found = facts.client_access.get(holder)
     waits = tuple(i for i, access in sorted(facts.client_access.items()) if access.requested_by != facts.uid)
@@ -97,32 +94,28 @@ def _open_gates_verdict(facts: RestoreFacts) -> Verdict | None:
     return Verdict.working("ClosingDoor", f"Waiting for {', '.join(waits)} to refuse clients.")
 
 
-def check_agent_versions(facts: RestoreFacts) -> Verdict | None:
-    """Return a verdict if some agents are too old to refuse clients.
-
-    This is checked before anything is stopped, and again when clients are to be refused.
-    """
-    if not facts.unaware:
-        return None
-    message = (
-        f"The agents of {', '.join(facts.unaware)} are too old to refuse clients during a Restore: update "
-        "their Pods to the current image."
-    )
-    return Verdict.working(OperationState.AGENTS_NOT_READY, message)
-
-
 def await_open_gate(facts: RestoreFacts) -> RestorePlan:
     """Wait until the primary admits clients.
 
     A timeout also completes the step, because the data is restored and the cluster reports its own state.
     """
     holder = facts.hold.instance if facts.hold is not None else ""
-    access = facts.client_access.get(holder)
-    opened = access is not None and access.lets_in and not access.requested_by
-    if opened or is_overdue(facts, GATE_TIMEOUT):
+    if _admits_clients(facts, holder) or is_overdue(facts, GATE_TIMEOUT):
         return done(facts, RestoreStep.OPEN)
     verdict = Verdict.working("OpeningDoor", f"Waiting for {holder or facts.target_name} to accept clients.")
     return in_progress(facts, RestoreStep.OPEN, verdict, again=POLL_INTERVAL)
+
+
+def _admits_clients(facts: RestoreFacts, primary: str) -> bool:
+    if facts.mode.creates_cluster:
+        if facts.target is None or facts.target.waited_for != facts.uid:
+            return True  # such as a member, whose parent decides about clients
+        if facts.target.still_waits:
+            return False
+    if facts.sqlite is not None:
+        return True
+    access = facts.client_access.get(primary)
+    return access is not None and access.lets_in and not access.requested_by
 
 
 def start_application(facts: RestoreFacts) -> RestorePlan:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.cron import CLOCK_SLACK, CronFacts, CronPlan, plan_cron
 from matriarch.decide.jobs import JobFacts, Result
@@ -232,22 +233,22 @@ def _restorable(
     when = f"the next drill is at {next_run:%Y-%m-%dT%H:%M:%SZ}" if next_run else "no drill is planned"
     if last is not None and not last.passed:
         summary = f"The drill of Backup {last.backup} failed" if last.backup else "The drill failed"
-        return Condition("Restorable", "False", last.reason, f"{summary}: {last.message}")
+        return Condition(ConditionType.RESTORABLE, "False", last.reason, f"{summary}: {last.message}")
     if facts.asked and facts.refusal:
-        return Condition("Restorable", "Unknown", "InvalidSchedule", f"spec.drill: {facts.refusal}")
+        return Condition(ConditionType.RESTORABLE, "Unknown", "InvalidSchedule", f"spec.drill: {facts.refusal}")
     if facts.job is not None and facts.job.lacks_scratch:
-        return Condition("Restorable", "Unknown", "NoRoom", facts.job.waiting)
+        return Condition(ConditionType.RESTORABLE, "Unknown", "NoRoom", facts.job.waiting)
     if overdue:
         was = f"{facts.fires.last:%Y-%m-%dT%H:%M:%SZ}"
         return Condition(
-            "Restorable", "Unknown", "DrillOverdue", f"The drill that was due at {was} did not run; {when}."
+            ConditionType.RESTORABLE, "Unknown", "DrillOverdue", f"The drill that was due at {was} did not run; {when}."
         )
     if last is not None:
-        return Condition("Restorable", "True", "DrillPassed", f"Backup {last.backup}: {last.message}")
+        return Condition(ConditionType.RESTORABLE, "True", "DrillPassed", f"Backup {last.backup}: {last.message}")
     if is_running:
-        return Condition("Restorable", "Unknown", "Drilling", "The first drill is running.")
+        return Condition(ConditionType.RESTORABLE, "Unknown", "Drilling", "The first drill is running.")
     if facts.asked:
-        return Condition("Restorable", "Unknown", "NotDrilled", f"No drill has run yet; {when}.")
+        return Condition(ConditionType.RESTORABLE, "Unknown", "NotDrilled", f"No drill has run yet; {when}.")
     return None
 
 

@@ -80,7 +80,14 @@ class RestoreStep(StrEnum):
 
 
 STEPS: Mapping[Mode, tuple[RestoreStep, ...]] = {
-    Mode.NEW: (RestoreStep.CHECK, RestoreStep.VERIFY, RestoreStep.CREATE, RestoreStep.READY, RestoreStep.RESTORE),
+    Mode.NEW: (
+        RestoreStep.CHECK,
+        RestoreStep.VERIFY,
+        RestoreStep.CREATE,
+        RestoreStep.READY,
+        RestoreStep.RESTORE,
+        RestoreStep.OPEN,
+    ),
     Mode.TABLES: (RestoreStep.CHECK, RestoreStep.VERIFY, RestoreStep.TABLES),
     Mode.UNDO: (RestoreStep.CHECK, RestoreStep.UNDO),
     Mode.IN_PLACE: (
@@ -138,6 +145,9 @@ class TargetFacts:
     """The UID of the Restore that created it."""
     system: str | None = None
     """Its database system identifier, once it is known."""
+    waited_for: str | None = None
+    """The UID of the Restore for which it refused clients when it was new."""
+    still_waits: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -269,8 +279,8 @@ class RestoreFacts:
     """The target's instances that still have a Pod."""
     stopping_since: datetime | None = None
     """When the last of those Pods was asked to terminate, or None while one has not been asked."""
-    unaware: tuple[str, ...] = ()
-    """Instances that may ignore a hold, because their agent is too old or does not answer."""
+    silent: tuple[str, ...] = ()
+    """Instances that may ignore a hold, because their agent does not answer."""
     room: int | None = None
     """The free bytes on the target volume, if its agent reports them."""
     size: int = 0

@@ -76,13 +76,10 @@ def stop(facts: RestoreFacts) -> RestorePlan:
             return failed(facts, RestoreStep.STOP, "NoVolume", message)
         if facts.room is not None and facts.room < facts.size:  # it has shrunk since the check, or was unknown then
             return failed(facts, RestoreStep.STOP, "NoRoom", _too_full(facts, hold, facts.room, facts.size))
-        if facts.unaware:
-            message = (
-                f"The agents of {', '.join(facts.unaware)} do not answer or are too old for an in-place "
-                "Restore, so their instances might keep writing instead of stopping."
-            )
+        if facts.silent:
+            message = f"The agents of {', '.join(facts.silent)} do not answer, so their instances might keep writing."
             if overdue:
-                message = f"{message} Update their Pods to the current image. {unchanged(facts)}"
+                message = f"{message} Check their Pods and nodes. {unchanged(facts)}"
                 return failed(facts, RestoreStep.STOP, OperationState.AGENTS_NOT_READY, message)
             return in_progress(
                 facts, RestoreStep.STOP, Verdict.working(OperationState.AGENTS_NOT_READY, message), again=POLL_INTERVAL

@@ -8,10 +8,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.postgres.timeline import Switch, WalPosition
 
-CONDITION = "WritesNotRestored"
+CONDITION = ConditionType.WRITES_NOT_RESTORED
 SEEN = "matriarch.dev/restore-seen"
 """The cluster's annotation that acknowledges the condition. Its value is the name of the Restore."""
 

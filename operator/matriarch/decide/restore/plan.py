@@ -2,8 +2,8 @@
 
 `decide/restore/live.py` has the modes that work inside a running cluster. The other four are:
 
-- Logical, into a new cluster. The backup is checked, a DatabaseCluster is created and becomes ready, and the backup is
-  loaded and compared.
+- Logical, into a new cluster. The backup is checked, a DatabaseCluster is created and becomes ready, the backup is
+  loaded and compared, and only then are clients admitted.
 - Logical, in place. The backup is checked, writes are stopped (`decide/restore/application.py`), the cluster is backed
   up, its data is replaced in one step, and clients are admitted again. A failure before the replacement changes
   nothing. The replacement is one Job, which leaves the old data in service unless everything was loaded and compared.
@@ -161,8 +161,7 @@ def _refusal(facts: RestoreFacts) -> Verdict | None:
         return Verdict.stalled(
             "TargetExists",
             f"DatabaseCluster {name} already exists. Restore into a new name, or set inPlace.confirm: {name} to "
-            "replace its data. A PostgreSQL cluster that is recreated from Git can restore itself with "
-            "spec.bootstrap.fromStore.",
+            "replace its data.",
         )
     if facts.leftover is not None:
         return Verdict.stalled(
@@ -194,17 +193,14 @@ def _obstacle(facts: RestoreFacts) -> Verdict | None:
         return Verdict.working("ClusterNotReady", f"Waiting for DatabaseCluster {facts.target_name} to accept writes.")
     if facts.mode.in_place:
         if facts.target is None:
-            return Verdict.working(
-                "MissingCluster", f"There is no DatabaseCluster {facts.target_name}: omit inPlace to create one."
-            )
+            message = f"DatabaseCluster {facts.target_name} does not exist, or has no data to replace: omit inPlace."
+            return Verdict.working("MissingCluster", message)
         if not facts.target.ready and not facts.skip_safety:
             return _queued(facts) or Verdict.working(
                 "ClusterNotReady",
                 f"DatabaseCluster {facts.target_name} must accept writes before the restore can start.",
             )
         if (verdict := application.nothing_selected(facts)) is not None:
-            return verdict
-        if not facts.skip_safety and (verdict := application.check_agent_versions(facts)) is not None:
             return verdict
         return _queued(facts)
     return None

@@ -12,23 +12,21 @@ A Job applies `find_candidates` to each store, and the controller applies `choos
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Literal
 
-from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.common.progress import size
+from matriarch.common.records import Record
 from matriarch.decide.verdict import Verdict
 
 Method = Literal["logical", "physical"]
 
 SHORT_LIVED = timedelta(hours=1)
 """A restored cluster that was lost within this time, before its first backup, is skipped with a warning."""
-_TO_START_EMPTY = "To start with an empty database instead, remove spec.bootstrap.fromStore."
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Position:
+class Position(Record, kw_only=True):
     """The keys of a folder's last manifest and last WAL segment. Unlike times, they survive a copy of the bucket."""
 
     manifest: str = ""
@@ -38,8 +36,7 @@ class Position:
         return self.manifest > other.manifest or self.wal > other.wal
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Succession:
+class Succession(Record, kw_only=True):
     """The record that a cluster was restored from the store, with the folders that existed at that time."""
 
     cluster_uid: str
@@ -68,8 +65,7 @@ class Folder:
         return is_later and bool(self.cluster_uids & other.cluster_uids)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Candidate:
+class Candidate(Record, kw_only=True):
     """A folder that no other folder is known to continue."""
 
     folder: str
@@ -82,24 +78,27 @@ class Candidate:
     reason: str = ""
     problem: str = ""
     """Why the backup cannot be used, such as a wrong key."""
-    replaced: bool = field(default=False, metadata=LEFT_OUT)
+    replaced: bool = False
     """Its cluster moved to another folder, so this one may end with the very data that a restore discarded."""
-    backup: str = field(default="", metadata=LEFT_OUT)
+    backup: str = ""
     """The ID of the backup to restore, if a newer one is bad."""
-    lost_until: str = field(default="", metadata=LEFT_OUT)
+    lost_until: str = ""
     """The time of later data that cannot be restored, because it needs a bad backup."""
+    shipped: tuple[str, ...] = ()
+    """The methods by which a SQLite cluster shipped changes to the folder."""
 
     def __str__(self) -> str:
         until = datetime.fromisoformat(self.until).astimezone(UTC)
         content = size(self.size) if self.method else "no good backup"
         suffix = ", then replaced by an in-place restore or a major upgrade" if self.replaced else ""
+        if self.shipped:
+            suffix += ", and the changes that were shipped after that"
         if self.lost_until and self.method:
             suffix += f"; the later writes until {self.lost_until} need a bad backup"
         return f"{self.folder} ({content}, written until {until:%Y-%m-%d %H:%M:%S} UTC{suffix})"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SearchResult:
+class SearchResult(Record, kw_only=True):
     candidates: tuple[Candidate, ...] = ()
     superseded: tuple[str, ...] = ()
     """The system identifiers of the folders that a candidate continues."""
@@ -218,7 +217,7 @@ def choose(results: Mapping[str, SearchResult], request: BootstrapRequest) -> Ch
         if not request.required and not skipped:
             return None
         message = "No store has a backup of a cluster with this name and namespace: check the bucket and the prefix."
-        return Verdict.stalled("PredecessorNotFound", f"{message} {_TO_START_EMPTY}")
+        return Verdict.stalled("PredecessorNotFound", message)
     return _check_choice(choices[0], request, skipped, is_confirmed=requested is not None)
 
 
@@ -247,7 +246,7 @@ def _obstacle(candidate: Candidate, request: BootstrapRequest) -> Verdict | None
     if candidate.problem:
         return Verdict.stalled(candidate.reason, f"Cannot restore {candidate}: {candidate.problem}")
     if candidate.method is None:
-        message = f"Cannot restore {candidate}. Inspect the folder with `matriarch verify`. {_TO_START_EMPTY}"
+        message = f"Cannot restore {candidate}. Inspect the folder with `matriarch verify`."
         return Verdict.stalled("BackupNotFound", message)
     physical = candidate.method == "physical"
     if candidate.major > request.major or (physical and candidate.major != request.major):

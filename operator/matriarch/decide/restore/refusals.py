@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 
-from matriarch.decide.backup.outcome import backup_defect, can_attempt_restore
+from matriarch.decide.backup.record import (
+    BackupRecord,
+)
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import Manifest, condition_of, status_of
 from matriarch.decide.verdict import Verdict
@@ -35,15 +37,15 @@ def incomplete_backup(name: str, phase: str | None) -> Verdict:
     return Verdict.working("BackupNotComplete", f"Backup {name} is not complete yet.")
 
 
-def check_backup(backup: Manifest, *, has_recovery_target: bool) -> Verdict | None:
+def check_backup(backup: BackupRecord, *, has_recovery_target: bool) -> Verdict | None:
     """Return why a complete Backup cannot serve the Restore, or None if it can."""
-    name = backup["metadata"]["name"]
-    if backup["spec"].get("method") != "physical":
+    name = backup.name
+    if not backup.is_physical:
         if not has_recovery_target:
             return None
         message = f"Backup {name} is logical, and point-in-time recovery needs a physical one. {WITHOUT_PHYSICAL}"
         return Verdict.stalled("LogicalBackup", message)
-    if (defect := backup_defect(backup)) is not None and not can_attempt_restore(backup):
+    if (defect := backup.defect) is not None and not backup.can_attempt_restore:
         message = f"Backup {name} cannot be relied on. {defect.message} Create a new Restore from another Backup."
         return Verdict.stalled(defect.reason, message)
     return None

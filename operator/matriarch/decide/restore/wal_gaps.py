@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from types import MappingProxyType
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.restore.recovery_window import BaseBackup, leads, reach, timeline_at, timeline_starts
 from matriarch.decide.restore.segment_ranges import SegmentRanges
@@ -24,7 +25,7 @@ SETTLED_AFTER = timedelta(minutes=10)
 OVERDUE_AFTER = timedelta(seconds=90)
 """The same for a gap that a backup follows. It raises no alarm, and the store's next inspection may be a day away."""
 
-TYPE = "WalContinuous"
+TYPE = ConditionType.WAL_CONTINUOUS
 _NO_SEGMENT = (0, 0)
 _TIME = "%Y-%m-%dT%H:%M:%SZ"
 

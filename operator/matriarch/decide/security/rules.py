@@ -109,7 +109,7 @@ def _unencrypted_backups(facts: SecurityFacts) -> Iterator[Finding]:
             title = f"New backups of {cluster} in the store {store['name']} are not encrypted"
             fix = "Remove encryption.disabled from spec.backup and from the store, and make a new backup."
             yield Finding("unencrypted-store", "warning", store["name"], title, fix)
-    if settings.get("shipping") and settings["shipping"].get("method") != "pages":
+    if "unencrypted" in settings.get("shipping", {}) and settings["shipping"].get("method") != "pages":
         title = f"The changes that {cluster} ships with Litestream are not encrypted"
         fix = "Set spec.backup.shipping.method to pages, or encrypt the bucket and restrict access to it."
         yield Finding("unencrypted-shipping", "warning", cluster, title, fix)

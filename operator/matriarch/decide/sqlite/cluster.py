@@ -12,6 +12,7 @@ from matriarch.common.progress import size
 from matriarch.decide.cluster import hibernation, storage_class
 from matriarch.decide.cluster.facts import Claim, Pod
 from matriarch.decide.cluster.volume_growth import size_text, unfinished_expansion
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, hibernation_conditions, readiness_conditions
 from matriarch.decide.sqlite.report import Report
 from matriarch.decide.verdict import Readiness, Verdict
@@ -38,7 +39,7 @@ class SqliteFacts:
     taken: tuple[str, ...] = ()
     """Objects that have a name which the cluster needs, but do not belong to it."""
     awaits_restore: bool = False
-    """Whether the Restore that created the cluster is still running."""
+    """Whether the Restore that created the cluster has yet to provide the data, even if it has failed."""
     ignored_annotations: tuple[str, ...] = ()
     storage_class: str | None = None
     hibernate: bool = False
@@ -188,32 +189,34 @@ def cluster_conditions(facts: SqliteFacts, verdict: Verdict) -> list[Condition]:
     report = facts.report
     available = availability(facts)
     if available.readiness is Readiness.READY:
-        conditions.append(Condition("Available", "True", "PrimaryServes", f"{facts.instance} accepts writes."))
+        conditions.append(
+            Condition(ConditionType.AVAILABLE, "True", "PrimaryServes", f"{facts.instance} accepts writes.")
+        )
     else:
         cause = _obstacle(facts) or available
-        conditions.append(Condition("Available", "False", cause.reason, cause.message))
+        conditions.append(Condition(ConditionType.AVAILABLE, "False", cause.reason, cause.message))
     if report is not None and report.index_mismatch:
         message = (
             f"An index on {facts.instance} does not match its table, so queries can miss rows. `matriarch inspect "
             "integrity` names it. Run REINDEX in the application, or restore a backup; either clears this condition."
         )
-        conditions.append(Condition("DataIntact", "False", "IndexMismatch", message))
+        conditions.append(Condition(ConditionType.DATA_INTACT, "False", "IndexMismatch", message))
     if report is not None and report.free_bytes < LOW_BELOW * report.total_bytes:
         message = f"The volume {facts.instance} has {size(report.free_bytes)} free. Raise spec.storage.size."
-        conditions.append(Condition("VolumePressure", "True", "SeeMessage", message))
+        conditions.append(Condition(ConditionType.VOLUME_PRESSURE, "True", "SeeMessage", message))
     if expansion := unfinished_expansion({facts.instance: facts.claim}, facts.storage_bytes):
-        conditions.append(Condition("VolumesExpanded", "False", expansion.reason, expansion.message))
+        conditions.append(Condition(ConditionType.VOLUMES_EXPANDED, "False", expansion.reason, expansion.message))
     if report is not None and report.replaced_files:
         message = (
             "Restores have kept the files that they replaced. When they are no longer needed, run: "
             f"kubectl exec {facts.instance} -- rm {' '.join(report.replaced_files)}"
         )
-        conditions.append(Condition("ReplacedDataKept", "True", "NotConfirmed", message))
+        conditions.append(Condition(ConditionType.REPLACED_DATA_KEPT, "True", "NotConfirmed", message))
     advice = [
         f"The annotation {name} does not apply to engine sqlite: remove it." for name in facts.ignored_annotations
     ]
     if facts.claim is not None and facts.claim.requested > facts.storage_bytes:
         advice.append(f"The volume cannot shrink: set spec.storage.size to {size_text(facts.claim.requested)}.")
     if advice:
-        conditions.append(Condition("Advice", "True", "ReviewSpec", " ".join(advice)))
+        conditions.append(Condition(ConditionType.ADVICE, "True", "ReviewSpec", " ".join(advice)))
     return conditions

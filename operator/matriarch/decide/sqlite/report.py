@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-
-from matriarch.common.jsonclass import LEFT_OUT
-from matriarch.decide.sqlite.litestream import ShippingState
+from matriarch.common.records import Record
+from matriarch.decide.sqlite.shipping import ShippingState
 
 PORT = 7443
 """The port of PostgreSQL's agents, so that existing network policies admit the controller. Here it is plain HTTP."""
@@ -13,16 +11,14 @@ STATUS_PATH = "/v1/status"
 READY_PATH = "/readyz"
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Fault:
+class Fault(Record, kw_only=True):
     """Why the database cannot be used. The reason becomes that of the cluster's conditions."""
 
     reason: str
     message: str
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class Report(Record, kw_only=True):
     version: str
     size_bytes: int
     free_bytes: int
@@ -30,5 +26,5 @@ class Report:
     fault: Fault | None = None
     checked_at: str | None = None  # end of the last integrity check, RFC 3339
     replaced_files: tuple[str, ...] = ()  # paths of the files that restores have replaced and kept
-    shipping: ShippingState | None = field(default=None, metadata=LEFT_OUT)  # None without the sidecar
-    index_mismatch: bool = field(default=False, metadata=LEFT_OUT)  # the pages are intact, but an index is wrong
+    shipping: ShippingState | None = None  # None without the sidecar
+    index_mismatch: bool = False  # the pages are intact, but an index is wrong

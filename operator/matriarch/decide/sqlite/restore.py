@@ -57,8 +57,6 @@ def plan_step(facts: RestoreFacts, sqlite: SqliteRestoreFacts, step: RestoreStep
     # A safety backup that exists too early fails as for PostgreSQL.
     if step is RestoreStep.CLOSE and facts.safety is None:
         return target_lost(facts, step) or _wait_until_unused(facts, sqlite)
-    if step is RestoreStep.OPEN:
-        return done(facts, step)
     return None
 
 

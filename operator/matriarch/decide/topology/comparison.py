@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 
-CONDITION = "WritersConsistent"
+CONDITION = ConditionType.WRITERS_CONSISTENT
 
 
 def is_running(run: Mapping[str, Any] | None) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, hibernation_conditions, readiness_conditions
 from matriarch.decide.topology.members import role_of, serves_clients
 from matriarch.decide.verdict import Readiness, Verdict
@@ -11,7 +12,7 @@ from matriarch.decide.verdict import Readiness, Verdict
 _CHANGES = {"join": "Joining", "leave": "Leaving", "rebalance": "Rebalancing", "repair": "Repairing"}
 """The operations during which the cluster is not Ready, with their reasons."""
 
-MEMBER_FAULTS = ("DataIntact", "LoginsSucceed")
+MEMBER_FAULTS = (ConditionType.DATA_INTACT, ConditionType.IMAGE_SUPPORTED, ConditionType.LOGINS_SUCCEED)
 """The conditions that a cluster repeats from its members. They appear only as False, and leave a member Ready."""
 
 
@@ -52,7 +53,7 @@ def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]
     conditions = [*readiness_conditions(verdict), _available(facts, verdict), *_member_faults(facts)]
     if facts.warnings:
         reasons, messages = zip(*facts.warnings, strict=True)
-        conditions.append(Condition("Advice", "True", reasons[0], " ".join(messages)))
+        conditions.append(Condition(ConditionType.ADVICE, "True", reasons[0], " ".join(messages)))
     return verdict, conditions
 
 
@@ -101,8 +102,10 @@ def _available(facts: TopologyFacts, verdict: Verdict) -> Condition:
         if role_of(m.name) == "shard" and m.state in ("Active", "Leaving") and not m.available
     ]
     if serving and down:
-        return Condition("Available", "False", "ShardUnavailable", f"Rows on {', '.join(down)} are unavailable.")
+        return Condition(
+            ConditionType.AVAILABLE, "False", "ShardUnavailable", f"Rows on {', '.join(down)} are unavailable."
+        )
     if serving:
-        return Condition("Available", "True", "PrimaryServes", f"Writes go to {', '.join(serving)}.")
+        return Condition(ConditionType.AVAILABLE, "True", "PrimaryServes", f"Writes go to {', '.join(serving)}.")
     is_new = all(m.state == "Joining" for m in facts.members)
-    return Condition("Available", "False", "Creating" if is_new else verdict.reason, verdict.message)
+    return Condition(ConditionType.AVAILABLE, "False", "Creating" if is_new else verdict.reason, verdict.message)

@@ -10,7 +10,9 @@ import re
 
 from matriarch.insights.redact import command
 
-_SESSION_COMMANDS = re.compile("begin|start|end|commit|rollback|savepoint|release|set|reset|show|discard|deallocate")
+_SESSION_COMMANDS = re.compile(
+    "begin|start|end|commit|rollback|savepoint|release|set|reset|show|discard|deallocate|close|unlisten"
+)
 _MONITORING = re.compile(
     r"""\b(?:from|join)\s+(?:only\s+)?(?:pg_catalog\.|information_schema\.|(?:\S+\.)?pg_(?:stat|class|index|database|
         namespace|attribute|constraint|locks|settings|extension|proc|roles|replication|sequence|type|prepared|depend|
@@ -20,7 +22,7 @@ _MONITORING = re.compile(
         shde|shseclabel|trigger|user_mapping))
       | \bpg_(?:is_in_recovery|has_role|database_size|export_snapshot|control_system|get_\w+def)\b | hypopg
       | ^SELECT\ (?:pg_catalog\.)?(?:set_config|current_setting|current_schemas?|has_\w+_privilege|to_reg\w+)\(
-      | ^SELECT\ pg_catalog\.(?!pg_sleep|pg_advisory|nextval)(?!.*\bfrom\b)
+      | ^SELECT\ pg_catalog\.(?!pg_sleep|pg_advisory(?!_unlock_all)|nextval)(?!.*\bfrom\b)
       | ^SELECT\ .*\bfrom\ (?:\S+\.)?"?_(?:prisma|matriarch)_migrations\b
       | ^DO\ LANGUAGE\ "plpgsql"\ """,
     re.IGNORECASE | re.VERBOSE,

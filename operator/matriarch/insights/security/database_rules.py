@@ -12,7 +12,6 @@ from matriarch.insights.security.facts import (
     PublicGrant,
     UnprotectedPartitions,
 )
-from matriarch.postgres.config.pgbouncer import LOOKUP_SCHEMA
 from matriarch.postgres.minimum_versions import outdated_extension
 from matriarch.postgres.sql import quote
 from matriarch.reports.insights import Finding
@@ -77,8 +76,6 @@ def definer_functions(
 ) -> Iterator[Finding]:
     open_schemas = {grant.name: grant for grant in grants if grant.kind == "SCHEMA"}
     for function in functions:
-        if function.schema == LOOKUP_SCHEMA and function.owner_is_superuser and not function.public_may_call:
-            continue  # the pooler's password lookup, whose search path lacks pg_temp under an older agent
         is_exposed = function.owner_is_superuser and function.public_may_call
         if function.resolves_names and not _is_safe_path(function.search_path, set(open_schemas)):
             path = _working_path(function)
@@ -140,8 +137,8 @@ def pooled_row_security(database: str, tables: Sequence[str]) -> Iterator[Findin
             "warning",
             database,
             f"{database} has row security, and the pooler passes a tenant from SET or SET ROLE on to other clients",
-            "Set the tenant with SET LOCAL in each transaction. Then set spec.pooler.resetSessions to true in the "
-            "DatabaseCluster, or server_reset_query_always = 1 in your own PgBouncer.",
+            "Set the tenant with SET LOCAL in each transaction. Then remove spec.pooler.resetSessions from the "
+            "DatabaseCluster, or set server_reset_query_always = 1 in your own PgBouncer.",
             {"count": len(tables), "tables": ", ".join(tables[:_MAX_LISTED])},
             database=database,
         )

@@ -154,7 +154,7 @@ class PostgresValueReader:
             version=writes["version"] and f"{writes['version']} {state['labels']}",
             inserted=writes["inserted"],
             storage=table.oid,
-            triggers=frozenset(state["triggers"]),
+            triggers=dict.fromkeys(state["triggers"], ""),
             counter=counter.last_id,
             counter_column=counter.column,
             is_partitioned=table.partitioned,

@@ -16,14 +16,14 @@ from matriarch.migrations.comparison.state import ColumnState, TableState
 from matriarch.migrations.guards.sqlite.lineage import Lineage
 from matriarch.migrations.guards.sqlite.tables import fold
 from matriarch.migrations.guards.sqlite.tracker import LineageTracker
-from matriarch.migrations.statements import QUALIFIED, split_clauses, split_statements
+from matriarch.migrations.guards.sqlite.triggers import trigger_body
+from matriarch.migrations.statements import split_clauses, split_statements
 from matriarch.postgres.sql import quote
 
 _UNIQUE_INDEXES = """
     SELECT i.name, sql FROM pragma_index_list(?) i LEFT JOIN sqlite_schema s ON s.name = i.name AND type = 'index'
     WHERE "unique" AND origin <> 'pk' ORDER BY 1
 """
-_TRIGGER_NOTATION = re.compile(rf'^create trigger {QUALIFIED}|[\s"`]')
 
 
 class SqliteValueReader:
@@ -64,11 +64,9 @@ class SqliteValueReader:
             version=str(lineage.writes) if lineage and page else None,
             inserted=inserted if page else 0,  # A full-text index is updated by deleting and inserting.
             storage=lineage.rebuilds if lineage else page,
-            triggers=frozenset(trigger for trigger, _ in triggers),
-            trigger_bodies=tuple((trigger, _TRIGGER_NOTATION.sub("", fold(sql))) for trigger, sql in triggers),
+            triggers={trigger: trigger_body(sql) for trigger, sql in triggers},
             counter=counters[0][0] if counters else None,
             reuses_ids=reuses_ids,
-            dropped_triggers=frozenset(lineage.dropped_triggers if lineage else ()),
             quoted_names=lineage.current.quoted_names if lineage else (),
             constraints=tuple(self._read_constraints(name, columns)),
         )

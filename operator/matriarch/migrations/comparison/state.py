@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -30,15 +31,13 @@ class TableState:
     version: str | None  # changes whenever a value may have changed
     inserted: int | None  # at least the number of new rows, apart from those that a rebuild copies
     storage: int  # changes when the table is rebuilt
-    triggers: frozenset[str]
+    triggers: Mapping[str, str]  # each name with the rest of its definition, which is empty on PostgreSQL
     counter: int | None  # the last ID that was given out
-    dropped_triggers: frozenset[str] = frozenset()  # on purpose
     quoted_names: tuple[str, ...] = ()
     reuses_ids: bool = False  # SQLite without AUTOINCREMENT: `counter` is only the highest present ID
     is_partition: bool = False
     is_partitioned: bool = False
     counter_column: str = ""  # PostgreSQL
-    trigger_bodies: tuple[tuple[str, str], ...] = ()  # SQLite: each name with the rest of its definition
     constraints: tuple[Constraint, ...] = ()
 
     @property

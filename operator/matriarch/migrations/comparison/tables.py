@@ -16,6 +16,7 @@ from matriarch.migrations.comparison.scratch import ColumnPair, Scratch, interru
 from matriarch.migrations.comparison.state import TableState, ValueReader
 from matriarch.migrations.database import Database, open_database
 from matriarch.migrations.guards.losses import Loss
+from matriarch.migrations.guards.protections import PROTECTIONS, is_trigger_missing
 
 
 @dataclass(slots=True)
@@ -25,7 +26,6 @@ class _Watched:
     state: TableState
     rows: str | None  # its scratch table
     columns: set[str]
-    triggers: frozenset[str]
     counter: int
     constraints: list[Constraint]
     lost_constraints: dict[Loss, Constraint] = field(default_factory=dict)
@@ -55,9 +55,17 @@ class Comparison:
         await self._watch_all(reader, self._states, save=self._original_url is None)
 
     async def compare(
-        self, copy: Database, hints: Hints = NO_HINTS, observed: Sequence[Loss] = (), *, untouched: Collection[str] = ()
+        self,
+        copy: Database,
+        hints: Hints = NO_HINTS,
+        observed: Sequence[Loss] | None = None,
+        *,
+        untouched: Collection[str] = (),
     ) -> Differences:
-        """`observed` has the losses that the effect check found, which the values may disprove."""
+        """`observed` has the losses that the effect check found, which the values may disprove.
+
+        It is None after another program, whose statements the guards could not observe.
+        """
         differences = Differences()
         if not self._watched:
             return differences
@@ -76,7 +84,7 @@ class Comparison:
                 table.state = replace(table.state, version="")
                 new = replace(new, version="")
 
-            suspected = [loss for loss in observed if loss.table == label]
+            suspected = [loss for loss in observed or () if loss.table == label and loss.kind not in PROTECTIONS]
             if new is None or _may_differ(table.state, new) or suspected:
                 await self._save_original(table)
             if suspected and self._count(table) == 0:
@@ -86,6 +94,8 @@ class Comparison:
                 successors.added.remove(new)
                 copied.add(label)
             if new is not None:
+                if observed is None:
+                    differences.losses += _lost_in_rebuild(table.state, new)
                 await self._compare_table(
                     reader, table, new, hints, differences, destinations=Destinations(states, written)
                 )
@@ -147,16 +157,16 @@ class Comparison:
         return []
 
     def unrepaired(self, losses: Iterable[Loss]) -> list[Loss]:
-        """Leave out the triggers, counters and constraints that a later migration has restored."""
+        """Leave out the counters and constraints that a later migration has restored."""
         return [loss for loss in losses if not self._is_repaired(loss)]
 
     def _is_repaired(self, loss: Loss) -> bool:
         if loss.kind in ("Unique", "Constraint"):
             return not any(loss in table.lost_constraints for table in self._watched)
         tables = (table.state for table in self._watched if table.state.label == loss.table)
-        if loss.kind == "Counter":
-            return any((table.counter or 0) >= self._lost_counters[loss.table] for table in tables)
-        return loss.kind == "Trigger" and any(loss.column in table.triggers for table in tables)
+        return loss.kind == "Counter" and any(
+            (table.counter or 0) >= self._lost_counters[loss.table] for table in tables
+        )
 
     async def _watch_all(self, reader: ValueReader, states: Sequence[TableState], *, save: bool = True) -> None:
         watched_by_name = {table.state.sql_name: table for table in self._watched}
@@ -173,7 +183,6 @@ class Comparison:
                         state=state,
                         rows=rows,
                         columns=columns,
-                        triggers=state.triggers,
                         counter=state.counter or 0,
                         constraints=list(state.constraints),
                         unsaved=None if save else state,
@@ -214,8 +223,6 @@ class Comparison:
             table.columns = set(new_names.values())
 
         differences.dropped += _follow_constraints(table, new, new_names)
-        if _is_rebuilt(old, new):
-            differences.losses += _lost_triggers(table, new)
         await self._compare_counter(reader, table, new, differences)
         table.state = new
         table.counter = min(table.counter, new.counter or 0)
@@ -341,11 +348,10 @@ def _follow_constraints(table: _Watched, new: TableState, names: Mapping[str, st
     return [loss for loss in table.lost_constraints if loss not in lost_earlier]
 
 
-def _lost_triggers(table: _Watched, new: TableState) -> Iterator[Loss]:
-    old = table.state
-    bodies = {body for _, body in new.trigger_bodies}
-    renamed = {name for name, body in old.trigger_bodies if body in bodies}
-    expected = table.triggers & old.triggers
-    accounted_for = new.triggers | new.dropped_triggers | renamed
-    for trigger in sorted(expected - accounted_for):
-        yield Loss("Trigger", old.label, trigger)
+def _lost_in_rebuild(old: TableState, new: TableState) -> Iterator[Loss]:
+    # PostgreSQL also replaces the storage of a table that keeps its triggers.
+    if old.id == new.id and (old.id is not None or old.storage == new.storage):
+        return
+    for name, body in sorted(old.triggers.items()):
+        if is_trigger_missing(name, body or None, new.triggers):
+            yield Loss("Trigger", old.label, name)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from matriarch.common.errors import Unavailable
 from matriarch.migrations.guards.losses import Loss
+from matriarch.migrations.guards.protections import restore_advice
 from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Engine, MigrationFile
@@ -92,14 +93,16 @@ class StepError(Exception):
     refuses_transaction: bool = False  # PostgreSQL runs this statement only outside a transaction
     needs_cascades: bool = False  # SQLite: without foreign key actions, the step would have left orphans
     losses: tuple[Loss, ...] = ()  # those that the step was not allowed
+    has_run: bool = True  # False if the step was refused beforehand
 
 
-def refuse_losses(step: StatementGroup, losses: Sequence[Loss]) -> None:
+def refuse_losses(step: StatementGroup, losses: Sequence[Loss], *, has_run: bool = True) -> None:
     """Raise StepError unless the step is allowed all of them."""
     if refused := tuple(dict.fromkeys(loss for loss in losses if not step.allowance.covers(loss.object_name))):
-        verb = "would destroy" if step.transactional else "has destroyed"
+        verb = "has destroyed" if has_run and not step.transactional else "would destroy"
         lost = ", ".join(loss.describe() for loss in refused)
-        raise StepError(MigrationReason.DESTRUCTIVE, f"It {verb} {lost}", losses=refused)
+        message = f"It {verb} {lost}{restore_advice(refused)}"
+        raise StepError(MigrationReason.DESTRUCTIVE, message, losses=refused, has_run=has_run)
 
 
 class Database(Protocol):
@@ -133,7 +136,7 @@ class Database(Protocol):
         """
 
     async def read_side_effects(self) -> list[Loss]:
-        """Return the losses since `watch_existing_data` that stop no step: emptied tables, and what CASCADE dropped."""
+        """Return the tables emptied since `watch_existing_data`, and what CASCADE or a rebuild has left missing."""
 
     async def value_reader(self) -> ValueReader:
         """Return a reader for the present tables. It scans them, so it is meant for a copy."""

@@ -34,11 +34,14 @@ from matriarch.migrations.drivers.base import (
     poll_lock,
     refuse_losses,
 )
+from matriarch.migrations.drivers.sqlite_other_files import OtherFiles
 from matriarch.migrations.guards.losses import Loss
+from matriarch.migrations.guards.protections import unintended
 from matriarch.migrations.guards.sqlite.access import plan_access
 from matriarch.migrations.guards.sqlite.orphans import OrphanWatch
 from matriarch.migrations.guards.sqlite.settings import foreign_key_actions, name_read_as_string
 from matriarch.migrations.guards.sqlite.tracker import LineageTracker
+from matriarch.migrations.guards.sqlite.triggers import TriggerWatch
 from matriarch.migrations.history import HISTORY_TABLES, HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Engine, MigrationFile
@@ -77,7 +80,7 @@ _QUOTED_NAME = '"{}" is no column, so SQLite read it as a string. Correct the na
 _EXTENSION_ERRORS = ("no such module", "no such function", "no such collation", "no such tokenizer", "not authorized")
 _NO_EXTENSIONS = (
     "Migrations cannot load SQLite extensions such as sqlite-vec. If this file needs one, apply it with a program that "
-    "loads the extension, and record it with `matriarch migrate resolve --applied`"
+    "loads the extension, and resolve the migration as applied"
 )
 _MAX_BUSY_TIMEOUT = 2**31 - 1  # milliseconds
 
@@ -95,7 +98,7 @@ class SqliteDatabase:
     """A SQLite file. A file that does not exist reads as empty, and is created when the deploy lock is taken.
 
     Until then, an application's database is only read, and is open only during a query. A temporary copy, which is not
-    `durable`, is open for writing from the start.
+    `durable`, is open for writing from the start, and its statements reach no other real file.
     """
 
     engine: Engine = "sqlite"
@@ -106,6 +109,7 @@ class SqliteDatabase:
         self._path = path
         self._durable = durable
         self._mark = path.with_name(f"{path.name}-development")
+        self._other_files = None if durable else OtherFiles(path)
         self._timeouts = Timeouts()
         self._deadline = math.inf  # of the running statement
         self._cancelled = False
@@ -116,6 +120,7 @@ class SqliteDatabase:
             self._only_reads = exists and durable
             self._connection = self._connect(str(path) if exists and not durable else ":memory:")
         self._tracker = LineageTracker(self._connection)
+        self._triggers = TriggerWatch()
 
     def _connect(self, name: str) -> apsw.Connection:
         connection = apsw.Connection(name)
@@ -161,10 +166,12 @@ class SqliteDatabase:
 
     async def watch_existing_data(self, pending: Sequence[MigrationFile] | None = None) -> None:
         self._tracker = LineageTracker(self._connection, await self._tables_with_own_data())
+        self._triggers = await self._with_connection(TriggerWatch)
         self._is_watching = True
 
     async def read_side_effects(self) -> list[Loss]:
-        return self._tracker.emptied_tables()
+        with self._translate_errors():
+            return self._tracker.emptied_tables() + self._triggers.read_losses(self._connection)
 
     async def value_reader(self) -> SqliteValueReader:
         if self._only_reads:  # Values are compared only in copies.
@@ -215,6 +222,7 @@ class SqliteDatabase:
                 self._connection.execute("SELECT 1 FROM sqlite_schema LIMIT 1").fetchall()
                 orphans = None if step.foreign_keys else OrphanWatch(self._connection)
                 self._tracker.begin()
+                self._triggers.begin(self._connection, step.statements)
                 for index, statement in enumerate(step.statements):
                     line = statement.line
                     if (name := name_read_as_string(self._connection, statement)) is not None:
@@ -223,6 +231,7 @@ class SqliteDatabase:
                         self._run_guarded(statement, name, orphans)
                 line = None
                 losses = self._tracker.finish(warnings.append)
+                losses += unintended(step, self._triggers.finish(self._connection, self._tracker.has_successor))
                 refuse_losses(step, losses)
                 if orphans is not None:
                     self._refuse_orphans(step, orphans.count_new())
@@ -237,12 +246,13 @@ class SqliteDatabase:
         return StepResult(warnings=tuple(warnings), losses=tuple(losses))
 
     def _run_guarded(self, statement: Statement, quoted_name: str | None, orphans: OrphanWatch | None) -> None:
+        sql = self._other_files.redirect(self._connection, statement) if self._other_files else statement.text
         planned = plan_access(self._connection, statement)
         with (
             orphans.around(planned) if orphans else contextlib.nullcontext(),
             self._tracker.around(statement, planned, quoted_name),
         ):
-            self._execute(statement.text)
+            self._execute(sql)
 
     def _refuse_orphans(self, step: StatementGroup, added: dict[str, int]) -> None:
         if added:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Literal
 
-from matriarch.common.jsonclass import LEFT_OUT
 from matriarch.common.plural import counted
 
 LossKind = Literal[
@@ -20,6 +19,7 @@ LossKind = Literal[
     "Overwritten",
     "Trigger",
     "Policy",
+    "RowSecurity",
     "Default",
     "Constraint",
     "GeneratedColumn",
@@ -36,7 +36,7 @@ class Loss:
     table: str
     column: str | None = None  # or the name of a trigger, a partition or another part of the table
     rows: int | None = None  # the rows that were affected; None if they were not counted
-    target: str | None = field(default=None, metadata=LEFT_OUT)  # the column that got the wrong values
+    target: str | None = None  # the column that got the wrong values
 
     @property
     def object_name(self) -> str:
@@ -58,6 +58,7 @@ class Loss:
             "Precision": f"values of {self.table}.{self.column} in a change of type{amount}",
             "Default": f"the default of {self.table}.{self.column}",
             "GeneratedColumn": f"generated column {self.table}.{self.column}",
+            "RowSecurity": f"the {str(self.column).replace('-', ' ')} of {self.table}",
             "View": f"view {self.table}",
             "Counter": f"the ID counter of {self.table}",
             "QuotedName": f'values of {self.object_name}, because the unknown name "{self.column}" became a string',
@@ -66,8 +67,8 @@ class Loss:
 
 
 def side_effect_warning(loss: Loss) -> str:
-    """Describe a loss that does not stop a deploy, because it is often intended."""
+    """Describe a loss that was allowed, or that stops no deploy because it is often intended."""
     if loss.kind == "Rows":
         amount = f" ({counted(loss.rows, 'row')})" if loss.rows else ""
         return f"A DELETE removed all rows of {loss.table}{amount}. If it was meant to keep some, restore them."
-    return f"CASCADE also dropped {loss.describe()}. Create it again if the application needs it."
+    return f"It also dropped {loss.describe()}. Create it again if the application needs it."

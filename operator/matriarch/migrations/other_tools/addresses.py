@@ -12,11 +12,12 @@ from urllib.parse import unquote, urlencode
 from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.database_variables import DatabaseSetting, Piece
 from matriarch.common.errors import Refused
+from matriarch.decide.migration.spellings import format_keywords, keyword_pieces
 from matriarch.sql.url import parse_url
 
 _LOCAL_HOSTS = ("", "localhost", "127.0.0.1", "::1")
 _SQLITE_PREFIX = re.compile(r"(?:jdbc:)?sqlite3?(?:\+\w+)?:(?:///?)?|file:", re.IGNORECASE)
-_POSTGRESQL_SCHEME_PREFIXES = ("postg", "jdbc:postg", "pgsql", "psql", "ecto")
+_POSTGRESQL_SCHEME_PREFIXES = ("postg", "jdbc:postg", "psql", "ecto", "pg", "timescale")
 _SCHEMA_PARAMETER = re.compile(r"[?&]schema=([^&]*)")
 _HOST_WITH_PORT = re.compile(r"[\w.-]+:\d+")
 _USUAL_SUFFIXES: Mapping[Piece, tuple[str, ...]] = {
@@ -61,9 +62,22 @@ def format_url(url: str, like: str, *, is_copy: bool) -> str:
     """
     if is_sqlite_url(url):
         return _format_sqlite_url(url, like)
+    if keyword_pieces(like):
+        return format_keywords(_pieces(url), like)
     if is_copy:
         return _format_copy_url(url, like)
     return _format_server_url(url, like)
+
+
+def _pieces(url: str) -> dict[Piece, str]:
+    parsed = parse_url(url)
+    return {
+        "host": parsed.settings.get("host", ""),
+        "port": parsed.settings.get("port", "5432"),
+        "name": parsed.settings.get("dbname", ""),
+        "user": parsed.settings.get("user", ""),
+        "password": parsed.password or "",
+    }
 
 
 def _scheme(url: str) -> str:
@@ -116,14 +130,7 @@ def format_setting(url: str, setting: DatabaseSetting, values: Mapping[str, str]
     if "url" in setting.names or "path" in setting.names:
         return {variable: format_url(url, values[variable].strip(), is_copy=is_copy)}
 
-    parsed = parse_url(url)
-    pieces: dict[Piece, str] = {
-        "host": parsed.settings.get("host", ""),
-        "port": parsed.settings.get("port", "5432"),
-        "name": parsed.settings.get("dbname", ""),
-        "user": parsed.settings.get("user", ""),
-        "password": parsed.password or "",
-    }
+    pieces = _pieces(url)
     if "host" in setting.names and _HOST_WITH_PORT.fullmatch(values[setting.names["host"]]):
         pieces["host"] += f":{pieces['port']}"
     # Applications read DB_PORT with a default, so a project may not set it. The copy never has the default port.

@@ -12,9 +12,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from matriarch.common.database_url import is_sqlite_url
-from matriarch.common.database_variables import DatabaseSetting, Piece, find_settings, postgresql_url
+from matriarch.common.database_variables import DatabaseSetting, Piece, postgresql_url
+from matriarch.decide.migration.spellings import as_url, find_all_settings
 from matriarch.migrations.other_tools.addresses import format_setting
-from matriarch.migrations.other_tools.redirection import ApplicationSettings, argument_value, as_url, is_main
+from matriarch.migrations.other_tools.redirection import ApplicationSettings, argument_value, is_main
 from matriarch.sql.url import parse_url
 
 STANDARD_VARIABLES = ("DATABASE_URL", "DIRECT_URL")  # Projects behind a pooler migrate through DIRECT_URL.
@@ -125,7 +126,7 @@ class DeploySettings:
         return not _contradicts(url, self.url)
 
     def _names_target(self, source: Mapping[str, str]) -> bool:
-        return any(setting.url and self._leads_to_target(setting.url) for setting in find_settings(source))
+        return any(setting.url and self._leads_to_target(setting.url) for setting in find_all_settings(source))
 
     def _defined_values(self, name: str) -> set[str]:
         return {source[name] for source in self.application.sources if source.get(name)}

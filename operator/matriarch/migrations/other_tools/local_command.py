@@ -1,11 +1,10 @@
 """Run the user's own migration tool as a child process, on a copy or on the real database.
 
-`redirection.py` puts the copy's address into the application's variables. A tool that ignores them would migrate the
-real database during a rehearsal. So a known tool first runs its read-only command, which must open the copy. That alone
-proves too little, because the application's code may connect while the tool uses another URL. A column of the copy's
-history table is therefore renamed meanwhile, and the command must fail because of it.
-
-Any other command first runs on an empty database, if a setting that is not redirected may be the application's own.
+`redirection.py` puts the copy's address into the application's variables, and `stand_ins.py` replaces all other
+databases there. A tool that has an address of its own would still migrate the real database during a rehearsal. So a
+known tool first runs its read-only command, which must open the copy. That alone proves too little, because the
+application's code may connect while the tool uses another URL. A column of the copy's history table is therefore
+renamed meanwhile, and the command must fail because of it.
 """
 
 from __future__ import annotations
@@ -16,10 +15,8 @@ import os
 import re
 import shlex
 import signal
-import socket
 import time
-from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from subprocess import DEVNULL, TimeoutExpired
@@ -31,18 +28,18 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch_folder import scratch_folder
 from matriarch.migrations import command_tool
-from matriarch.migrations.command_tool import CommandOutcome, end_sessions, libpq_environment
+from matriarch.migrations.command_tool import CommandOutcome, libpq_environment, watch_copy
 from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.known_tools import KnownTool, recognise_command
 from matriarch.migrations.other_tools.addresses import format_url
 from matriarch.migrations.other_tools.deploy_settings import STANDARD_VARIABLES, DeploySettings
 from matriarch.migrations.other_tools.django_settings import redirected_settings
+from matriarch.migrations.other_tools.dotenv_overlay import overlaid
 from matriarch.migrations.other_tools.redirection import ApplicationSettings
-from matriarch.migrations.other_tools.target_check import are_unrelated
-from matriarch.migrations.other_tools.unclaimed_databases import HiddenDatabases, hide_unclaimed
+from matriarch.migrations.other_tools.stand_ins import StandIns
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import Rehearsal
-from matriarch.migrations.restored_copy import Copy, CopyOptions, empty_copy
+from matriarch.migrations.restored_copy import Copy
 from matriarch.postgres.sql import quote
 from matriarch.sql.server import Server
 from matriarch.sql.sessions import DRIVER_ERRORS
@@ -51,7 +48,6 @@ _MAX_ERROR_LENGTH = 400  # characters
 NAME = "command"  # stands for the name of the migration
 _KEPT_OUTPUT = 16_000  # characters
 _STOP_TIMEOUT = 10  # seconds
-_PROBE_TIMEOUT = 120  # seconds. A command may wait for a hidden database indefinitely.
 _KEY_VARIABLE = "BACKUP_ENCRYPTION_KEY"
 _TLS_SETTINGS = ("sslmode", "sslrootcert", "sslcert", "sslkey")
 
@@ -72,7 +68,12 @@ class LocalCommand:
         return recognised[0] if (recognised := recognise_command(self.words)) else None
 
     async def deploy(self, settings: DeploySettings, echo: Echo) -> CommandOutcome:
-        return await self._run(settings.arguments(self.words), self._deploy_environment(settings), echo, is_copy=False)
+        changes = settings.variables() | self._standard_variables(settings.url, is_copy=False)
+        environment = self._deploy_environment(settings) | changes
+        # A tool that prefers its dotenv file must reach the target just as it has reached the copy.
+        files = self.settings.dotenv_files if settings.is_rehearsed else ()
+        async with overlaid(settings.arguments(self.words), files, changes) as words:
+            return await self._run(words, environment, echo, is_copy=False)
 
     async def rehearse(
         self,
@@ -82,35 +83,27 @@ class LocalCommand:
         observer: contextlib.AbstractAsyncContextManager[None] | None = None,
         on_copy_missed: Callable[[], None] = lambda: None,
     ) -> Rehearsal:
-        """The caller needs the user's consent unless the tool is `known`. Raises Refused (CopyNotReached).
+        """The caller needs the user's consent unless the tool is `known`. Raises Refused.
 
         `on_copy_missed` is called unless the command is known to have opened the copy, however it ends.
         """
         if recognised := recognise_command(self.words):
-            await self._require_copy_is_reached(copy, *recognised)
-        elif not self.settings.is_main_known:
-            try:
-                await self._require_no_other_target(copy, scratch, echo)
-            except BaseException:
-                on_copy_missed()
-                raise
+            await self._require_copy_is_reached(copy, scratch, *recognised)
 
         async def run() -> CommandOutcome:
             async with observer or contextlib.nullcontext():
-                outcome, opened = await self._run_on_copy(self.words, copy, echo, on_copy_missed)
+                outcome, opened = await self._run_on_copy(self.words, copy, scratch, echo, on_copy_missed)
             if outcome.exit_code == 0 and not opened:
-                raise Refused(
-                    "The command succeeded without opening the copy, so nothing was rehearsed. It may have migrated "
-                    "another database: check that one, and make the command take its database from a variable.",
-                    reason=MigrationReason.COPY_NOT_REACHED,
-                )
+                raise command_tool.copy_not_opened()
             return outcome
 
         return await command_tool.rehearse(copy, NAME, run, scratch)
 
-    async def _require_copy_is_reached(self, copy: Copy, tool: KnownTool, status: Sequence[str]) -> None:
+    async def _require_copy_is_reached(
+        self, copy: Copy, scratch: Path | None, tool: KnownTool, status: Sequence[str]
+    ) -> None:
         async with _unreadable_history(copy, tool) as has_history:
-            outcome, opened = await self._run_on_copy(status, copy, None)
+            outcome, opened = await self._run_on_copy(status, copy, scratch, None)
         output = (outcome.output or "").strip()
         missed_the_column = outcome.exit_code != 0 and tool.history_column in output
         if opened and (missed_the_column if has_history else outcome.exit_code == 0):
@@ -123,61 +116,30 @@ class LocalCommand:
             reason=MigrationReason.COPY_NOT_REACHED,
         )
 
-    async def _require_no_other_target(self, copy: Copy, scratch: Path | None, echo: Echo | None) -> None:
-        """Refuse a command that seems to migrate a database which the rehearsal would not redirect."""
-        output: deque[str] = deque(maxlen=_KEPT_OUTPUT)
-        with socket.socket() as reserved:
-            reserved.bind(("127.0.0.1", 0))  # It never listens, so connections to its port fail.
-            hidden = hide_unclaimed(self.settings, self.words, copy.url, reserved.getsockname()[1])
-            if not hidden.urls or await self._opens_empty_copy(copy, hidden, scratch, output.extend):
-                return
-        # A script may also have failed because it reads a second database before it opens its own.
-        suspects = [name for name, urls in hidden.urls.items() if not await are_unrelated(urls, copy.url)]
-        if not suspects:
-            return
-        if echo is not None:
-            echo("".join(output))
-        raise Refused(
-            f"The command did not open the copy while {', '.join(suspects)} led nowhere, so a rehearsal could migrate "
-            "a database named there. Tell Matriarch which database is the application's: export DATABASE_URL with the "
-            "URL that the command normally migrates, or run `matriarch init`. Keep the target in --url.",
-            reason=MigrationReason.COPY_NOT_REACHED,
-        )
-
-    async def _opens_empty_copy(self, like: Copy, hidden: HiddenDatabases, scratch: Path | None, echo: Echo) -> bool:
-        """The restored copy is kept for the rehearsal, since the command may act differently without a database."""
-        options = CopyOptions(scratch=scratch, loopback=True)
-        if like.superuser is None:
-            new_copy = empty_copy("sqlite", options)
-        else:
-            new_copy = empty_copy("postgresql", options, Server.from_url(like.url).database or "app")
-        timeout = min(self.timeouts.statement or _PROBE_TIMEOUT, _PROBE_TIMEOUT)
-        async with new_copy as copy:
-            words = self.settings.redirect_arguments(hidden.words, copy.url, is_copy=True)
-            environment = self._copy_environment(copy.url, hidden.variables)
-            was_opened = await _watch_copy(copy)
-            try:
-                await _run_process(words, self.folder, environment, timeout, echo)
-            except Refused as error:
-                if error.reason != MigrationReason.STATEMENT_TIMEOUT:
-                    raise
-            return await was_opened()
-
     async def _run_on_copy(
-        self, words: Sequence[str], copy: Copy, echo: Echo | None, on_copy_missed: Callable[[], None] = lambda: None
+        self,
+        words: Sequence[str],
+        copy: Copy,
+        scratch: Path | None,
+        echo: Echo | None,
+        on_copy_missed: Callable[[], None] = lambda: None,
     ) -> tuple[CommandOutcome, bool]:
         """Also return whether the command opened the copy. If not, call `on_copy_missed`, even after an interrupt."""
-        words = self.settings.redirect_arguments(words, copy.url, is_copy=True)
-        environment = self._copy_environment(copy.url)
-        was_opened = await _watch_copy(copy)
+        was_opened = await watch_copy(copy)
         opened = False
-        try:
-            outcome = await self._run(words, environment, echo, is_copy=True)
-        finally:
-            with contextlib.suppress(MatriarchError, *DRIVER_ERRORS):  # The command may have crashed the copy.
-                opened = await was_opened()
-            if not opened:
-                on_copy_missed()
+        async with contextlib.AsyncExitStack() as stack:
+            stand_ins = StandIns(self.settings, copy.url, scratch, stack)
+            changes = await stand_ins.variables() | self._standard_variables(copy.url, is_copy=True)
+            words = await stand_ins.arguments(words)
+            words = await stack.enter_async_context(overlaid(words, self.settings.dotenv_files, changes))
+            try:
+                outcome = await self._run(words, self._copy_environment(copy.url) | changes, echo, is_copy=True)
+            finally:
+                with contextlib.suppress(MatriarchError, *DRIVER_ERRORS):  # The command may have crashed the copy.
+                    opened = await was_opened()
+                if not opened:
+                    on_copy_missed()
+        stand_ins.require_only_read(opened_copy=opened, has_failed=outcome.exit_code != 0)
         return outcome, opened
 
     async def _run(
@@ -188,12 +150,9 @@ class LocalCommand:
                 environment |= stack.enter_context(redirected_settings(self.folder, is_copy=is_copy))
             return await _run_process(words, self.folder, environment, self.timeouts.statement, echo)
 
-    def _copy_environment(self, url: str, hidden: Mapping[str, str] | None = None) -> dict[str, str]:
+    def _copy_environment(self, url: str) -> dict[str, str]:
         # PGSERVICE or PGHOSTADDR would lead libpq back to the real server.
         variables = {**self.settings.passed_on, **_inherited_variables(without=(_KEY_VARIABLE, "PG"))}
-        variables |= hidden or {}
-        variables |= self.settings.for_copy(url)
-        variables |= self._standard_variables(url, is_copy=True)
         if not is_sqlite_url(url):
             ca_file = Server.from_url(url).settings["sslrootcert"]
             variables["PGSSLROOTCERT"] = ca_file
@@ -208,8 +167,6 @@ class LocalCommand:
             is_unrehearsed_url = deploy.is_rehearsed and name.startswith("PG") and standard_url(value)
             if name in ("PGSERVICE", "PGHOSTADDR") or is_unrehearsed_url:
                 del variables[name]
-        variables |= deploy.variables()
-        variables |= self._standard_variables(url, is_copy=False)
         if not is_sqlite_url(url):
             settings = Server.from_url(url).settings
             variables |= {f"PG{name.upper()}": settings[name] for name in _TLS_SETTINGS if name in settings}
@@ -237,28 +194,6 @@ class LocalCommand:
 
 def _inherited_variables(*, without: tuple[str, ...]) -> dict[str, str]:
     return {name: value for name, value in os.environ.items() if not name.startswith(without)}
-
-
-async def _watch_copy(copy: Copy) -> Callable[[], Awaitable[bool]]:
-    """Return a function that reports whether the copy has been opened since this call."""
-    if copy.superuser is not None:
-        sessions = await end_sessions(copy)
-
-        async def had_session() -> bool:
-            return await end_sessions(copy) > sessions
-
-        return had_session
-
-    # In WAL mode, even a reader creates files beside the database, which changes the folder's modification time.
-    async with open_database(copy.url, durable=False) as database:
-        await database.query("PRAGMA journal_mode = WAL")
-    folder = sqlite_path(copy.url).parent
-    os.utime(folder, (0, 0))
-
-    async def has_folder_changed() -> bool:
-        return folder.stat().st_mtime > 0
-
-    return has_folder_changed
 
 
 @contextlib.asynccontextmanager

@@ -2,7 +2,8 @@
 
 Dotenv libraries do not replace an exported variable, so exporting one also overrules the project's files.
 
-A rehearsal redirects whatever may name the real database. `deploy_settings.py` builds on the same choice.
+A rehearsal redirects whatever may name the real database, and `deploy_settings.py` builds on the same choice. Its
+safety does not depend on that choice, because `stand_ins.py` replaces every other database too.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from matriarch.common.database_variables import DatabaseSetting, find_settings, standard_url
+from matriarch.common.database_variables import DatabaseSetting
+from matriarch.decide.migration.spellings import as_url, find_all_settings
 from matriarch.migrations.other_tools.addresses import Address, can_hold, format_setting, format_url, read_addresses
 
 # A name that has only these words, such as POSTGRES_URL_NON_POOLING, stands for the application's main database.
@@ -23,6 +25,7 @@ _GENERAL_WORD = re.compile(
     "|URL|URI|DSN|CONNECTION|STRING|DIRECT|NON|POOLING|UNPOOLED|MIGRATE|MIGRATIONS?"
     "|NAME|HOST|HOSTNAME|SERVER|PORT|USER|USERNAME|PASS|PASSWORD|FILE|FILENAME|PATH"
 )
+_ONLY_SERVER = re.compile(r"postgres[^:]*://[^/?]+/?")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +33,9 @@ class ApplicationSettings:
     sources: Sequence[Mapping[str, str]] = field(default=(), repr=False)  # the environment, then each dotenv file
     real_urls: Sequence[str] = field(default=(), repr=False)  # the command's database, and the project's
     folders: Sequence[Path] = ()  # where a relative path may start
-    is_main_known: bool = True  # whether DATABASE_URL or DATABASE_FROM names the application's database
     loaded_by_default: Mapping[str, str] = field(default_factory=dict, repr=False)  # exported, `.env` and `.env.local`
     passed_on: Mapping[str, str] = field(default_factory=dict, repr=False)  # from `.env`, as a start script exports it
+    dotenv_files: Sequence[Path] = ()
 
     def value(self, name: str) -> str | None:
         return next((source[name] for source in self.sources if source.get(name)), None)
@@ -70,12 +73,13 @@ class ApplicationSettings:
         With `by_name`, the database's name suffices: poolers, tunnels and Compose give one server several addresses.
         """
         for name, value in source.items():
-            if self._may_be_real(as_url(value), by_name=by_name):
-                yield DatabaseSetting({"url": name}, as_url(value))
+            setting = DatabaseSetting({"url": name}, as_url(value))
+            if self._names_real(setting, by_name=by_name):
+                yield setting
         # A setting lists one variable for each piece. Further rounds find a DB_HOST beside POSTGRES_HOST.
         remaining = dict(source)
         is_redirected = partial(self._is_redirected, url=url, by_name=by_name)
-        while settings := list(filter(is_redirected, find_settings(remaining))):
+        while settings := list(filter(is_redirected, find_all_settings(remaining))):
             for setting in settings:
                 yield setting
                 for name in setting.names.values():
@@ -83,7 +87,7 @@ class ApplicationSettings:
 
     def other_database(self, source: Mapping[str, str]) -> str | None:
         """Return the main database of a dotenv file that names none of `real_urls`. `override` would lead there."""
-        settings = find_settings(source)
+        settings = find_all_settings(source)
         if any(self.addresses(setting.url) & self.real_addresses() for setting in settings):
             return None
         for setting in settings:
@@ -92,7 +96,11 @@ class ApplicationSettings:
         return None
 
     def _is_redirected(self, setting: DatabaseSetting, url: str, *, by_name: bool) -> bool:
-        return not self.real_urls or is_main(setting, url) or self._may_be_real(setting.url, by_name=by_name)
+        return not self.real_urls or is_main(setting, url) or self._names_real(setting, by_name=by_name)
+
+    def _names_real(self, setting: DatabaseSetting, *, by_name: bool) -> bool:
+        # A shadow database often has the same name on another server. Prisma refuses one that is the main database.
+        return self._may_be_real(setting.url, by_name=by_name and "SHADOW" not in setting.variable.upper())
 
     def _may_be_real(self, url: str | None, *, by_name: bool) -> bool:
         if not by_name:
@@ -107,15 +115,13 @@ class ApplicationSettings:
         return read_addresses(url, self.folders)
 
 
-def as_url(value: str) -> str:
-    """Read any text as a URL or a path, whatever its variable is called."""
-    return standard_url(value) or f"file:{value}"
-
-
 def argument_value(word: str) -> str:
-    return re.sub(r"^[\w-]+=", "", word)
+    return word if as_url(word).startswith("postgresql:") else re.sub(r"^[\w-]+=", "", word)
 
 
 def is_main(setting: DatabaseSetting, url: str) -> bool:
     words = setting.variable.upper().split("_")
+    is_prefix = "url" in setting.names and "SERVER" in words and _ONLY_SERVER.fullmatch(setting.url or "")
+    if is_prefix:  # Scripts append the names of several databases to it.
+        return False
     return can_hold(setting, url) and all(map(_GENERAL_WORD.fullmatch, words))

@@ -41,11 +41,6 @@ class SchemaState:
     columns: frozenset[tuple[str, str]]  # pairs of a table and a column
     histories: dict[str, set[str]]  # by readable history table: its entries, or their number
 
-    @property
-    def table_names(self) -> set[str]:
-        """Without their schemas, which may differ between environments."""
-        return {table.rpartition(".")[2] for table, _ in self.columns}
-
     def shows_change(self, before: SchemaState, after: SchemaState) -> bool:
         """Return whether a copy's change would be visible in this database, where the role may read fewer tables."""
         if before.columns != after.columns:
@@ -113,21 +108,6 @@ async def find_aliases(database: Database, urls: Collection[str]) -> set[str]:
     expected = await database.query(_IDENTITY)
     identities = await asyncio.gather(*map(read_identity, urls))
     return {url for url, identity in zip(urls, identities, strict=True) if identity == expected}
-
-
-async def are_unrelated(urls: Collection[str], copy_url: str) -> bool:
-    """Return whether these databases are seen not to be other environments of the copy's application.
-
-    Each must have tables, but no migration history and none of the copy's. An empty copy proves nothing.
-    """
-    copy = await _read_schema_state(copy_url)
-    if not urls or copy is None or not copy.columns:
-        return False
-    for url in set(urls):
-        other = await _read_schema_state(url)
-        if other is None or not other.columns or other.histories or other.table_names & copy.table_names:
-            return False
-    return True
 
 
 async def _read_schema_state(url: str) -> SchemaState | None:

@@ -154,8 +154,10 @@ def _add_callbacks(file: MigrationFile, callbacks: Sequence[MigrationFile]) -> M
     active = [callback for callback in callbacks if not callback.ignored]
     before = [callback.sql for callback in active if callback.name.startswith("before")]
     after = [callback.sql for callback in active if callback.name.startswith("after")]
-    refusal = next((f"in {callback.name}, {callback.refusal}" for callback in active if callback.refusal), None)
-    return replace(file, up_sql="\n;".join([*before, file.sql, *after]), refusal=file.refusal or refusal)
+    refused = next((callback for callback in active if callback.refusal), None)
+    if refused is not None and not file.refusal:
+        file = replace(file, refusal=f"in {refused.name}, {refused.refusal}", next_step=refused.next_step)
+    return replace(file, up_sql="\n;".join([*before, file.sql, *after]))
 
 
 def _java_migrations(location: Path) -> Iterator[tuple[Path, bool]]:

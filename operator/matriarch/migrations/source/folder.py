@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.common.errors import Refused
+from matriarch.migrations.next_steps import adopt_after
 from matriarch.migrations.source.model import MigrationFile, bad_source
 from matriarch.migrations.source.names import file_number, is_code, is_down, is_sql
 from matriarch.migrations.source.sections import parse_migration
@@ -48,12 +49,10 @@ class Folder:
     def migration(self, path: Path, name: str | None = None) -> MigrationFile:
         """Read a migration for the tool `sql`."""
         if not is_sql(path):
-            refusal = (
-                "it is not a .sql file, so Matriarch cannot run it. Apply it with its own tool and run `matriarch "
-                "migrate adopt`, or use `tool: command` in a Migration."
-            )
+            refusal = "it is not a .sql file, so Matriarch cannot run it."
+            step = adopt_after("its own tool")
             # No checksum covers code: it is edited whenever the libraries that it calls change.
-            return MigrationFile(path.name, "", refusal=refusal, unread_before_0_4=True)
+            return MigrationFile(path.name, "", refusal=refusal, next_step=step, unread_before_0_4=True)
         name = name or path.stem
         if len(path.parts) == 1:
             return parse_migration(name, self.text(path))

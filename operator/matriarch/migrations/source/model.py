@@ -6,7 +6,7 @@ import hashlib
 from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.common.errors import Refused
+from matriarch.common.errors import NO_STEP, NextStep, Refused
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.statements import Engine
 
@@ -51,6 +51,7 @@ class MigrationFile:
     markers: Layout | None = None  # the tool whose section markers the file has
     has_down: bool = False  # the file has a down section with statements
     refusal: str | None = None  # why the file cannot run; this matters only while it is pending
+    next_step: NextStep = NO_STEP  # after the refusal
     warning: str | None = None  # shown while it is pending
     ignored: str | None = None  # why its own tool would not run it
     unread_before_0_4: bool = False  # Matriarch before 0.4 skipped such a file silently
@@ -89,6 +90,11 @@ class MigrationSource:
     layout: Layout = "plain"
     warnings: tuple[str, ...] = ()  # about files that the folder's own tool ignores too
     refusals: tuple[str, ...] = ()  # about files that are neither migrations nor known to be ignored
+    in_resource: bool = False  # it is that of a Migration, and not of the command
+
+    def advise(self, cause: str, step: NextStep) -> str:
+        """Return the text of a warning or a refusal for a plan."""
+        return step.after(cause, in_resource=self.in_resource)
 
     def check_engine(self, engine: Engine) -> None:
         """Raise Refused (WrongProvider) if the migrations were written for another engine."""
@@ -102,5 +108,5 @@ class MigrationSource:
             )
 
 
-def bad_source(message: str) -> Refused:
-    return Refused(message, reason=MigrationReason.BAD_SOURCE)
+def bad_source(message: str, next_step: NextStep = NO_STEP) -> Refused:
+    return Refused(message, reason=MigrationReason.BAD_SOURCE, next_step=next_step)

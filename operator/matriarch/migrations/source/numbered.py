@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+from matriarch.migrations.next_steps import adopt_after
 from matriarch.migrations.source.comments import has_statements
 from matriarch.migrations.source.folder import Folder, ignored_by
 from matriarch.migrations.source.model import ForeignKeys, Layout, MigrationFile, MigrationSource, bad_source
@@ -193,7 +194,7 @@ def _apply_directives(
     if file.markers == "goose":  # goose reads lines, so it drops the CR inside strings too.
         return replace_goose(replace(file, up_sql=file.sql.replace("\r\n", "\n")), placeholders)
     if layout == "tern" and _GO_TEMPLATE.search(file.sql):
-        return replace(file, refusal="it is a Go template. Apply it with tern and run `matriarch migrate adopt`.")
+        return replace(file, refusal="it is a Go template.", next_step=adopt_after("tern"))
     if path.name.endswith("up.sql"):
         metadata = folder.toml(path.with_name(path.name.removesuffix("up.sql") + "metadata.toml"))
         return replace(file, transactional=file.transactional and metadata.get("run_in_transaction") is not False)

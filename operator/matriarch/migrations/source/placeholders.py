@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
+from matriarch.common.errors import NextStep
 from matriarch.migrations.source.comments import tokens
 from matriarch.migrations.source.model import MigrationFile
 
@@ -32,8 +33,8 @@ def replace_flyway(file: MigrationFile, values: Mapping[str, str], prefix: str, 
     try:
         return replace(file, up_sql=_substitute(file.sql, pattern, lambda match: values.get(match["name"].lower())))
     except KeyError as missing:
-        hint = f" If it is ordinary text, put placeholderReplacement=false into {file.name}.sql.conf."
-        return replace(file, refusal=_no_value(missing) + hint)
+        hint = f"If it is ordinary text, put placeholderReplacement=false into {file.name}.sql.conf."
+        return _without_value(file, missing, hint)
 
 
 def replace_goose(file: MigrationFile, placeholders: Placeholders) -> MigrationFile:
@@ -53,7 +54,7 @@ def replace_goose(file: MigrationFile, placeholders: Placeholders) -> MigrationF
     try:
         return replace(file, up_sql=_GOOSE_REGION.sub(lambda part: _substitute(part[0], _GOOSE, value_of), file.sql))
     except KeyError as missing:
-        return replace(file, refusal=_no_value(missing))
+        return _without_value(file, missing)
     except ValueError as error:
         return replace(file, refusal=f"the expansion {error} is not supported. Use ${{NAME}} or ${{NAME:-default}}.")
 
@@ -73,5 +74,6 @@ def _substitute(sql: str, pattern: re.Pattern[str], value_of: Callable[[re.Match
     return pattern.sub(replacement, sql)
 
 
-def _no_value(missing: KeyError) -> str:
-    return f"{missing.args[0]} has no value. Add --placeholder NAME=VALUE, or `placeholders` in a Migration."
+def _without_value(file: MigrationFile, missing: KeyError, hint: str = "") -> MigrationFile:
+    step = NextStep(command=f"Add --placeholder NAME=VALUE. {hint}", resource=f"Add it to `placeholders`. {hint}")
+    return replace(file, refusal=f"{missing.args[0]} has no value.", next_step=step)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 
-from matriarch.common.errors import Refused
+from matriarch.common.errors import NextStep, Refused
 from matriarch.common.prisma_project import package_folder, prisma_major
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source.comments import BREAKPOINT, normalize
@@ -19,7 +19,7 @@ from matriarch.migrations.source.sections import parse_migration
 
 _LOCK_FILE = Path("migration_lock.toml")
 _FLYWAY_UNDO_NAME = re.compile(r"U\d[\d._]*__")
-_SELECT_SQL = "Select the tool `sql`: add --tool sql, or `tool: sql` in a Migration."
+_SELECT_SQL = NextStep(command="Add --tool sql.", resource="Set `tool: sql`.")
 
 
 def matches(folder: Folder) -> bool:
@@ -30,7 +30,7 @@ def matches(folder: Folder) -> bool:
 def read(folder: Folder, tool: Tool) -> MigrationSource:
     paths = {name: Path(name, "migration.sql") for name in folder.subfolders}
     if any(map(is_sql, folder.paths)) and not any(path.name == "migration.sql" for path in folder.paths):
-        raise bad_source(f"{folder.root} contains SQL files, but no Prisma migration folders. {_SELECT_SQL}")
+        raise bad_source(f"{folder.root} contains SQL files, but no Prisma migration folders.", _SELECT_SQL)
     if missing := sorted(set(paths.values()) - set(folder.paths)):
         place = folder.root / missing[0].parent
         fix = f"Use {place} as the directory" if place.name == "migrations" else "Restore it or delete the folder"
@@ -89,9 +89,12 @@ def refuse_prisma_8(directory: Path, *, whole_project: bool = True) -> None:
     """Raise Refused (PrismaUnsupported) if the folder, or the project around it, belongs to Prisma 8."""
     if evidence := next(_prisma_8_files(directory.absolute(), whole_project=whole_project), None):
         raise Refused(
-            f"{evidence} shows that this project uses Prisma 8, whose migrations are TypeScript. Run Prisma's own "
-            "command with --tool command, or `tool: command` in a Migration.",
+            f"{evidence} shows that this project uses Prisma 8, whose migrations are TypeScript.",
             reason=MigrationReason.PRISMA_UNSUPPORTED,
+            next_step=NextStep(
+                command="Run Prisma's own command with --tool command.",
+                resource="Run Prisma's own command with `tool: command`.",
+            ),
         )
 
 

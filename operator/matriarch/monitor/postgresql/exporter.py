@@ -46,6 +46,7 @@ _TABLE_DATABASES = f"""SELECT datname FROM pg_database
 class _CollectorStep(NamedTuple):
     collector: str
     database: str = ""
+    is_custom: bool = False  # a user's query, and not a built-in collector
 
 
 class _Failure(NamedTuple):
@@ -80,9 +81,7 @@ class Exporter:
         if counts := read_error_counts(self._settings.config.socket_directory):
             counts.add_to(metrics)
         add_certificate_expiry(metrics, self._settings.config.tls_directory)
-        failed = {
-            step: failure for step, failure in self._failures.items() if not step.collector.startswith("the query ")
-        }
+        failed = {step: failure for step, failure in self._failures.items() if not step.is_custom}
         for step, failure in failed.items():
             labels = {"collector": step.collector, "datname": step.database, "cause": failure.cause}
             metrics.add("matriarch_collector_skipped", "A built-in collector that could not run.", 1, labels)
@@ -144,14 +143,14 @@ class Exporter:
         results: dict[str, Metrics | None] = {}
         for query in config.queries:
             results[query.name] = None
-            with self._attempt(f"the query {query.name}"):
+            with self._attempt(f"the query {query.name}", is_custom=True):
                 results[query.name] = await run_custom_query(config, query)
         return results
 
     def _add_custom(self, metrics: Metrics, name: str, result: Metrics | None) -> None:
         is_added = False
         if result is not None:
-            with self._attempt(f"the query {name} under its name"):
+            with self._attempt(f"the query {name} under its name", is_custom=True):
                 for family in result.families:
                     if family in metrics.families or family.startswith("matriarch_"):
                         raise ValueError(f"the name {family} is reserved or already in use; rename the query")
@@ -160,15 +159,16 @@ class Exporter:
         metrics.add("matriarch_custom_query_failed", "Whether a user's query failed.", not is_added, {"query": name})
 
     @contextlib.contextmanager
-    def _attempt(self, collector: str, database: str = "") -> Iterator[None]:
+    def _attempt(self, collector: str, database: str = "", *, is_custom: bool = False) -> Iterator[None]:
         """Continue after a step that fails, and log its error unless it is the same as last time."""
-        step = _CollectorStep(collector, database)
+        step = _CollectorStep(collector, database, is_custom)
         try:
             yield
         except (*DATABASE_ERRORS, ValueError, OverflowError) as error:
             failure = _explain(error)
             if self._failures.get(step) != failure:
-                log.warning("cannot export the metrics of %s: %s", " in ".join(filter(None, step)), failure.message)
+                source = f"{collector} in {database}" if database else collector
+                log.warning("cannot export the metrics of %s: %s", source, failure.message)
             self._failures[step] = failure
         else:
             self._failures.pop(step, None)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from matriarch.common.errors import NextStep
 from matriarch.common.progress import size
 from matriarch.online_import import description, paused_tables
 from matriarch.online_import.catalog import (
@@ -139,7 +140,10 @@ _ONLINE = [
             "obstacle",
             "ReplicaTriggers",
             "ENABLE ALWAYS and ENABLE REPLICA triggers would fire again on the target",
-            "Run ALTER TABLE … ENABLE TRIGGER, or use --offline.",
+            NextStep(
+                command="Run ALTER TABLE … ENABLE TRIGGER, or use --offline.",
+                resource="Run ALTER TABLE … ENABLE TRIGGER, or use spec.offline.",
+            ),
         ),
         f"""SELECT tgname || ' on ' || tgrelid::regclass FROM pg_trigger o
            WHERE tgenabled IN ('A', 'R') AND tgname <> '{GUARD}' AND {kept("o")}""",

@@ -15,7 +15,7 @@ from matriarch.online_import.catalog import (
     user_object,
 )
 from matriarch.online_import.checks.contents import UNSUPPORTED_EXTENSIONS
-from matriarch.online_import.model import Finding, about
+from matriarch.online_import.model import Finding, about, exclude_step
 from matriarch.online_import.side import Side
 from matriarch.online_import.state import State
 from matriarch.postgres.providers import PROVIDER_ROLE, LeftOut
@@ -64,7 +64,7 @@ async def check_exclusions(source: Side, target: Side, state: State) -> tuple[li
         effects += [dependent.name for dependent in await scope.read_dependents(source, proposed)]
         message = "Objects of the provider or of other roles can be left out."
         message += f" That includes: {', '.join(effects)}." if effects else " Nothing else depends on them."
-        findings.append(Finding("warning", "ProviderObjects", message, f"Add {proposed}"))
+        findings.append(Finding("warning", "ProviderObjects", message, exclude_step("Add", proposed)))
     await scope.leave_out(source, requested | proposed if obstacles else requested, triggers)
     return obstacles + findings, proposed
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from matriarch.backup.postgresql.installed_tools import tool_error, tool_version
 from matriarch.backup.postgresql.logical.properties import read_properties
-from matriarch.common.errors import Refused
+from matriarch.common.errors import NextStep, Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.online_import import description, guard
@@ -198,8 +198,9 @@ async def check_replication(source: Side, target: Side, options: Options, state:
     own_slot = link_name(state, "source") if state else "-"
     source_facts = await read_replication_facts(source, options.source_conninfo, own_slot)
     target_facts = await read_replication_facts(target, options.target_conninfo, own_slot)
+    or_offline = NextStep(command="Or use --offline.", resource="Or use spec.offline.")
     findings = [
-        replace(obstacle, fix=f"{obstacle.fix} Or use --offline.")
+        replace(obstacle, fix=obstacle.next_step + or_offline)
         for obstacle in replication_obstacles(source_facts, target_facts)
     ]
     reverse_obstacles = list(replication_obstacles(target_facts, source_facts))

@@ -7,13 +7,13 @@ from typing import NamedTuple
 import asyncpg
 
 from matriarch.common.error_text import safe_error_text
-from matriarch.common.errors import Refused
+from matriarch.common.errors import NextStep, Refused
 from matriarch.online_import import description, paused_tables, schema, scope
 from matriarch.online_import.catalog import kept
 from matriarch.online_import.checks.search_path import TableExpression, fails_on_target
 from matriarch.online_import.dump import Definition, dump_schema
 from matriarch.online_import.logins import compare_logins
-from matriarch.online_import.model import DIFFERS, Finding, about
+from matriarch.online_import.model import DIFFERS, Finding, about, exclude_step
 from matriarch.online_import.roles import copy_roles
 from matriarch.online_import.side import LOCK_CLASS, Side, is_transient
 from matriarch.online_import.state import ImportRun
@@ -89,13 +89,13 @@ def _rejection(name: str, error: asyncpg.PostgresError) -> Finding:
     text = safe_error_text(error)
     kind, _, extension = name.partition(" ")
     reason = "SchemaRejected"
-    fix = "Give the target what it lacks, or change or leave out the object."
+    fix: str | NextStep = "Give the target what it lacks, or change or leave out the object."
     if "shared_preload_libraries" in str(error):
         reason = "LibraryNotLoaded"
         fix = "Preload it there (in Kubernetes, add it to a Database's extensions)."
     elif kind == "extension":
         reason = "MissingExtension"
-        fix = f"Create it there beforehand, or add {LeftOut(extensions=(extension,))}"
+        fix = exclude_step("Create it there beforehand, or add", LeftOut(extensions=(extension,)))
     elif text.startswith("collation "):
         reason = "MissingCollation"
         fix = "Install that locale there, and run pg_import_system_collations('pg_catalog')."
@@ -121,7 +121,8 @@ async def _compare(run: ImportRun) -> list[Finding]:
         target_tables = await read_tables(target.session, writable, table.schema, table.name)
         if not target_tables or not set(table.copied_columns) <= set(target_tables[0].copied_columns):
             message = f"The target's {table} lacks columns of the source's, or its login cannot write to it."
-            fix = f"Use a superuser and the same version of the extension, or add {LeftOut(tables=(str(table),))}"
+            left_out = LeftOut(tables=(str(table),))
+            fix = exclude_step("Use a superuser and the same version of the extension, or add", left_out)
             findings.append(Finding("obstacle", "ExtensionRows", message, fix))
     findings += [Finding("warning", "NotCopied", text) for text in (*state.warnings, *state.omissions)]
     return findings + await compare_logins(run)

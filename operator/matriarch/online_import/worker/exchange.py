@@ -7,7 +7,8 @@ import base64
 import json
 import time
 
-from matriarch.common.documents import from_document, to_document
+import msgspec
+
 from matriarch.common.errors import Unavailable
 from matriarch.jobs.import_spec import CONFIG_KEY, REPORT_KEY, REQUEST_KEY, Config, Report, Request
 from matriarch.kube.client import Kube
@@ -27,14 +28,14 @@ class Exchange:
         if secret is None:
             raise Unavailable(f"Secret {self._name} does not exist.")
         config, request = (json.loads(base64.b64decode(secret["data"][key])) for key in (CONFIG_KEY, REQUEST_KEY))
-        return from_document(Config, config), from_document(Request, request)
+        return msgspec.convert(config, Config), msgspec.convert(request, Request)
 
     async def read_report(self) -> Report:
         config_map = await self._kube.get("ConfigMap", self._namespace, self._name) or {}
-        return from_document(Report, json.loads((config_map.get("data") or {}).get(REPORT_KEY, "{}")))
+        return msgspec.json.decode((config_map.get("data") or {}).get(REPORT_KEY, "{}"), type=Report)
 
     async def write_report(self, report: Report) -> None:
         async with self._lock:
             report.time = time.time()
-            data = {REPORT_KEY: json.dumps(to_document(report))}
+            data = {REPORT_KEY: json.dumps(msgspec.to_builtins(report))}
             await self._kube.patch("ConfigMap", self._namespace, self._name, {"data": data})

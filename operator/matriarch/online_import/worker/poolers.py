@@ -109,9 +109,7 @@ class PoolerRouter:
                 server_hostname=self._sides[pod.side].endpoint.pooler_name,
                 timeout=aiohttp.ClientTimeout(total=limit, sock_connect=RESPONSE_TIMEOUT),
             ) as response:
-                document = (
-                    {"message": "it runs an earlier release"} if response.status == 404 else await response.json()
-                )
+                document = await response.json()
                 if response.status == 200:
                     return dict(document)
                 cause = document.get("message") or document.get("reason")

@@ -29,19 +29,6 @@ _ACTIVITIES = {
     "finish": ("CleaningUp", "Removing the replication."),
     "cancel": ("CleaningUp", "Cancelling the import."),
 }
-_FIELDS_FOR_OPTIONS = {
-    "pass --no-rollback": "set spec.rollback.enabled to false",
-    "--no-rollback": "spec.rollback.enabled: false",
-    "--offline": "spec.offline",
-    "--exclude-schema": "spec.exclude.schemas:",
-    "--exclude-table": "spec.exclude.tables:",
-    "--exclude-extension": "spec.exclude.extensions:",
-    "--yes": "spec.consent",
-    "If it needs another address or login, give that URL with --to-peer": "Set spec.rollback.host and port",
-    " If it needs another address or login, give that URL with --from-peer.": "",
-    " Run `start` to copy again.": "",
-    " Run the command again.": "",
-}
 _SEVERITIES = ("obstacle", "consent", "warning")
 
 
@@ -55,7 +42,7 @@ def status_fields(status: ImportStatus) -> dict[str, Any]:
         "retainedWalBytes": status.retained_bytes,
         "retainedWalLimitBytes": status.retained_limit_bytes,
         "rollbackAvailable": status.rollback_available,
-        "warnings": _lines(map(_text, status.warnings)) or None,
+        "warnings": _lines(status.warnings) or None,
         "rolesWithoutPassword": _lines(status.roles_without_password) or None,
     }
     if status.verified_at:
@@ -86,11 +73,11 @@ def activity_verdict(step: str, progress: dict[str, Any] | None, detail: str) ->
 
 def problem_verdict(problem: Finding, phase: str) -> Verdict:
     if problem.reason != SLOT_LOST:
-        return Verdict(Readiness.WORKING, problem.reason, str(problem))
+        return Verdict(Readiness.WORKING, problem.reason, _text(problem))
     advice = f"Raise maxRetainedWal if it was reached. To copy again, give the annotation {RETRY} a new value."
     if phase in (Phase.CUT_OVER, Phase.ROLLED_BACK):
         advice = "Set spec.stage to Finished."
-    return Verdict(Readiness.STALLED, SLOT_LOST, f"{_text(problem.message)} {advice}")
+    return Verdict(Readiness.STALLED, SLOT_LOST, f"{problem.message} {advice}")
 
 
 def error_verdict(error: BaseException) -> Verdict:
@@ -119,12 +106,12 @@ def _progress(status: ImportStatus) -> dict[str, Any]:
 
 
 def _lines(lines: Iterable[str]) -> list[str]:
-    return [line[:MAX_TEXT] for line in lines][:MAX_ENTRIES]
+    return [_one_line(line) for line in lines][:MAX_ENTRIES]
 
 
-def _text(message: object) -> str:
-    """Replace advice for the command with advice for the resource."""
-    text = str(message).replace("\n", " ")
-    for option, replacement in _FIELDS_FOR_OPTIONS.items():
-        text = text.replace(option, replacement)
-    return text[:MAX_TEXT]
+def _text(problem: Finding | MatriarchError) -> str:
+    return _one_line(problem.describe(in_resource=True))
+
+
+def _one_line(text: str) -> str:
+    return text.replace("\n", " ")[:MAX_TEXT]

@@ -27,6 +27,7 @@ from matriarch.online_import.model import (
     Options,
     Phase,
     Verification,
+    no_rollback,
 )
 from matriarch.online_import.side import DRIVER_ERRORS
 from matriarch.online_import.worker import reports
@@ -147,7 +148,7 @@ class ImportSteps:
         await self._record(reports.check_fields(report))
         await self._require_all_databases()
         if report.obstacles:
-            raise Refused(report.refusal, reason=OBSTACLES)
+            raise Refused(report.refusal(in_resource=True), reason=OBSTACLES)
 
     async def _start(self, phase: str, *, may_copy_again: bool) -> None:
         has_copy = phase in (Phase.FOLLOWING, Phase.COPIED)
@@ -171,7 +172,7 @@ class ImportSteps:
         try:
             result = await self._importer().verify()
         except Refused as error:
-            result = Verification(differences=(f"Nothing was compared. {error}",))
+            result = Verification(differences=(f"Nothing was compared. {error.describe(in_resource=True)}",))
         await self._record(reports.verification_fields(request, result))
 
     async def _prepare_cutover(self, *, is_offline: bool) -> None:
@@ -181,8 +182,7 @@ class ImportSteps:
         if not (await self._importer().status()).rollback_available:
             for finding in (await self._importer().check()).findings:
                 if finding.reason == NO_ROLLBACK:
-                    advice = "To cut over without a way back, set spec.rollback.enabled to false."
-                    raise Refused(f"{finding} {advice}", reason=NO_ROLLBACK)
+                    raise no_rollback(finding)
         await self._target.create_login(reads_tables=False)
         await self._exchange_cas()
 

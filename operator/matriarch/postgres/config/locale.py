@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from matriarch.common.records import Document
 
 DEFAULT_LOCALE = "C.UTF-8"
 
@@ -27,8 +27,7 @@ initdb records the version in the collation `unicode`, so this one row stands fo
 """
 
 
-@dataclass(frozen=True, slots=True)
-class ClusterLocale:
+class ClusterLocale(Document):
     """The fields of `spec.bootstrap`. An empty string selects the default."""
 
     locale: str = ""

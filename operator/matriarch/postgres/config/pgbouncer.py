@@ -45,7 +45,7 @@ class Pool:
     connect: int
     idle: int
     lifetime: int
-    reset: bool = False
+    reset: bool
     """Whether session state is discarded after every transaction. Session mode always discards it between clients."""
     read_only: bool = False
     parameters: Mapping[str, str] = field(default_factory=dict)
@@ -54,12 +54,15 @@ class Pool:
 
 
 _RESET = (
-    "BEGIN; SET idle_in_transaction_session_timeout = 100; SAVEPOINT pooler_reset; "
-    "RESET ALL; RESET ROLE; CLOSE ALL; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES; DISCARD PLANS; COMMIT"
+    "BEGIN ISOLATION LEVEL READ COMMITTED; SET idle_in_transaction_session_timeout = 100; SAVEPOINT pooler_reset; "
+    "RESET ALL; RESET ROLE; CLOSE ALL; UNLISTEN *; DEALLOCATE ALL; DISCARD TEMP; DISCARD SEQUENCES; DISCARD PLANS; "
+    "SELECT pg_catalog.pg_advisory_unlock_all(); COMMIT"
 )
-"""Unlike DISCARD ALL, this keeps prepared statements and fails closed. PgBouncer ignores an error of its reset query,
-but never hands out a connection in an aborted transaction, and the timeout then closes that connection. Plans are
-discarded because a function that is wrongly marked IMMUTABLE leaves the tenant in them.
+"""The steps of DISCARD ALL, in a form that fails closed. PgBouncer ignores an error of its reset query, but never hands
+out a connection in an aborted transaction, and the timeout then closes that connection.
+
+Plans are discarded because a function that is wrongly marked IMMUTABLE leaves the tenant in them. PgBouncer notices
+DEALLOCATE ALL, and prepares a client's protocol-level statements again without another round trip.
 """
 _NOTHING = f"SCRAM-SHA-256$4096:{'A' * 22}==${'A' * 43}=:{'A' * 43}="
 """A SCRAM verifier that no password matches. An MD5 hash would not be safe, because knowing it is enough to log in."""

@@ -16,7 +16,7 @@ PostgreSQL reports success with a warning.
 
 JSON_LOG = "matriarch_log"
 """Matriarch's library that writes PostgreSQL's log as JSON while `log_line_prefix` is empty, and counts errors. The
-agent loads it if its image has it, so a controller never asks an older image for it.
+agent loads it if its image has it.
 """
 
 SPACE_GUARD = "matriarch_space"
@@ -71,6 +71,15 @@ EXTENSION_LIBRARIES = {
 
 Apache AGE is loaded per database instead: its library makes DROP TABLE fail in every database that lacks the extension.
 """
+
+JOB_SWITCHES = {
+    "pg_cron": ("cron.launch_active_jobs", "off"),
+    "pg_partman": ("pg_partman_bgw.dbname", ""),
+    "timescaledb": ("timescaledb.max_background_workers", "0"),
+}
+"""For each extension that schedules jobs, the parameter and value that hold them."""
+PAUSE_JOBS = dict(JOB_SWITCHES[name] for name in ("pg_cron", "pg_partman"))
+"""The switches that need no restart. The image's edition of TimescaleDB cannot schedule jobs."""
 
 PRELOAD_VARIABLE = "MATRIARCH_PRELOAD_LIBRARIES"
 """The environment variable with further libraries for temporary servers, such as a drill's."""

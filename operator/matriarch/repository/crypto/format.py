@@ -18,7 +18,7 @@ import hmac
 import json
 import secrets
 import struct
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Self
 
@@ -40,11 +40,9 @@ _COMMITMENT = 32
 _LIMIT = 1 << 20  # maximum bytes of the header or the slots; anything larger is invalid
 
 
-def canonical(value: Any, default: Callable[[Any], Any] | None = None) -> bytes:
-    """Encode canonical JSON: sorted keys, no spaces, UTF-8. Do not pass floats. `default` is as in `json.dumps`."""
-    return json.dumps(
-        value, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=default
-    ).encode()
+def canonical(value: Any) -> bytes:
+    """Encode canonical JSON: sorted keys, no spaces, UTF-8. Do not pass floats."""
+    return json.dumps(value, sort_keys=True, separators=(",", ":"), ensure_ascii=False, allow_nan=False).encode()
 
 
 @dataclass(frozen=True, slots=True)

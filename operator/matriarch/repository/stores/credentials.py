@@ -6,8 +6,9 @@ In a Pod, `credentials` is the folder of a mounted Secret. The command line hold
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from pathlib import Path
+
+from matriarch.common.records import Record
 
 ALTERNATIVE = ".alternative"
 """The suffix of a file that holds the same entry under its other name in the Secret, such as AWS_ACCESS_KEY_ID."""
@@ -38,8 +39,7 @@ def _read(file: Path) -> str | None:
         return None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class SecretEntry:
+class SecretEntry(Record, kw_only=True):
     """A file that an optional mount should provide, from one of `keys` in a Secret."""
 
     file: str

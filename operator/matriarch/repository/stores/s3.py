@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository.spec import S3Store
-from matriarch.repository.stores import s3_listing, s3_retries
+from matriarch.repository.stores import s3_retries
 from matriarch.repository.stores.base import (
     MAX_GET_BYTES,
     BatchDeleter,
@@ -395,13 +395,12 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         tcp_keepalive=True,
         user_agent=f"Boto3/{boto3.__version__}",  # The default is rebuilt twice for each request.
     )
-    # Register before the session adds its own handlers, because the first of those parses the whole response.
     hooks = HierarchicalEmitter()
-    hooks.register_first(s3_listing.EVENT, s3_listing.before_parse)
     hooks.register("before-sign.s3.DeleteObjects", _use_content_md5)
     for event in s3_retries.EVENTS:
         hooks.register(event, s3_retries.on_request_created)
     chain = botocore.session.Session(event_hooks=hooks)
+    chain.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=_parse_time)
     # Without keys, botocore looks up a role. A timeout counts as having none and fails the Job permanently.
     chain.set_config_variable("metadata_service_num_attempts", 3)
     try:
@@ -417,6 +416,16 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         )
     except Exception as error:
         raise explain(error, f"s3://{spec.bucket}") from error
+
+
+def _parse_time(text: str) -> datetime:
+    """botocore's parser takes longer for a listing than the request does. Only headers have another format."""
+    try:
+        return datetime.fromisoformat(text)
+    except ValueError:
+        from botocore.utils import parse_timestamp
+
+        return parse_timestamp(text)
 
 
 PART = 16 << 20  # bytes; the memory limit depends on it, see docs/backup/backups.md

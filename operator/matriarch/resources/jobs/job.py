@@ -88,7 +88,8 @@ class JobTemplate:
     image: str
     task: str
     """A JobSpec as JSON."""
-    command: tuple[str, ...]
+    command: tuple[str, ...] = ("python", "-m", "matriarch.backup.job")
+    """The image may be the previous release's, so this module keeps its name."""
     purpose: str
     """The value of the label `matriarch.dev/job`."""
     account: str | None = None
@@ -336,7 +337,7 @@ def _container(template: JobTemplate) -> Object:
         mounts.append({"name": "member", "mountPath": MEMBER_PATH, "readOnly": True})
     if template.fills is not None:
         mounts.append({"name": "data", "mountPath": MEMBER_PATH})
-    container: Object = {
+    return {
         "name": CONTAINER,
         "image": template.image,
         "imagePullPolicy": "IfNotPresent",
@@ -346,20 +347,6 @@ def _container(template: JobTemplate) -> Object:
         "securityContext": container_security(),
         "terminationMessagePolicy": "File",
         "volumeMounts": mounts,
-    }
-    has_custom_image = template.database_cluster is not None and template.database_cluster.spec.image is not None
-    if template.longest_deadline is not None and has_custom_image:
-        container["readinessProbe"] = _stall_detection_probe()
-    return container
-
-
-def _stall_detection_probe() -> Object:
-    """Return a probe that fails in an image before 0.6. Such a Job cannot notice a stall, so its deadline must stay."""
-    return {
-        "exec": {"command": ["python", "-c", f"import {stalls.__name__}"]},
-        "initialDelaySeconds": 300,
-        "periodSeconds": 600,
-        "timeoutSeconds": 60,
     }
 
 

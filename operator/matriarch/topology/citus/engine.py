@@ -194,7 +194,7 @@ async def _visit_shards(coordinator: Connection, members: Members) -> tuple[dict
             problems.append(Problem("StepFailed", f"A step on {shard.name} is retried: {safe_error_text(error)}."))
 
     await asyncio.gather(*map(visit, shards_of(members.topology)))
-    await roles.save_passwords(coordinator, passwords)
+    await roles.record_roles(coordinator, passwords)
     return facts, sorted(problems, key=lambda problem: problem.message)
 
 

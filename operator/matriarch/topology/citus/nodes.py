@@ -14,7 +14,6 @@ from dataclasses import dataclass
 
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Member, Topology
-from matriarch.postgres.config.hba import SERVER_MAP
 from matriarch.postgres.conninfo import conninfo_value
 from matriarch.postgres.restored_hosts import UNREACHABLE_PREFIX
 from matriarch.sql.sessions import Connection
@@ -138,10 +137,7 @@ async def update_shard_addresses(shard: Connection, topology: Topology, nodes: M
 
 
 async def register_coordinator(coordinator: Connection, member: Member) -> None:
-    """Make the coordinator a node that takes no buckets. Raises Refused if its image cannot connect to itself."""
-    if not await coordinator.fetchval("SELECT true FROM pg_ident_file_mappings WHERE map_name = $1", SERVER_MAP):
-        message = "unlistedTables: coordinator needs an image of Matriarch 0.6 or later. Change spec.image."
-        raise Refused(message, reason="InvalidSpec")
+    """Make the coordinator a node that takes no buckets."""
     socket_folder = await coordinator.fetchval("SHOW unix_socket_directories")
     async with coordinator.transaction():
         if not await coordinator.fetchrow(_COORDINATOR):

@@ -10,13 +10,12 @@ from __future__ import annotations
 import contextlib
 import functools
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 import asyncpg
 
 from matriarch.postgres import scram
-from matriarch.postgres.conninfo import conninfo_value
-from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE, derived_password
+from matriarch.postgres.member_passwords import derived_password
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.roles import Role, read_roles
 from matriarch.sql.sessions import Connection
@@ -25,7 +24,7 @@ from matriarch.topology.engine import Members
 _SUPERUSER = "postgres"
 _MIRRORED = ("SUPERUSER", "BYPASSRLS")
 _SAVE_AUTHINFO = """
-    INSERT INTO pg_dist_authinfo VALUES (0, $1, $2)
+    INSERT INTO pg_dist_authinfo VALUES (0, $1, '')
     ON CONFLICT (rolename, nodeid) DO UPDATE SET authinfo = excluded.authinfo
 """
 
@@ -41,19 +40,17 @@ def shard_passwords(members: Members, roles: Mapping[str, Role]) -> dict[str, st
     return derived | {_SUPERUSER: members.superuser_password, members.topology.owner: members.owner_password}
 
 
-async def save_passwords(session: Connection, passwords: Mapping[str, str]) -> None:
-    """Record the mirrored roles in `pg_dist_authinfo`, with their passwords only if no password file exists."""
-    stored = await _read_passwords(session)
-    in_file = await session.fetchval(HAS_PASSWORD_FILE)
-    for name, password in passwords.items():
-        authinfo = "" if in_file else "password=" + conninfo_value(password)
-        if stored.get(name) != authinfo:
-            await session.execute(_SAVE_AUTHINFO, name, authinfo)
-    for name in stored.keys() - passwords.keys():
+async def record_roles(session: Connection, names: Collection[str]) -> None:
+    """Record the mirrored roles in `pg_dist_authinfo`. Their passwords are only in the password file."""
+    stored = await _read_authinfo(session)
+    for name in names:
+        if stored.get(name) != "":  # Restored catalogs of early releases have a password here.
+            await session.execute(_SAVE_AUTHINFO, name)
+    for name in stored.keys() - names:
         await session.execute("DELETE FROM pg_dist_authinfo WHERE nodeid = 0 AND rolename = $1", name)
 
 
-async def _read_passwords(session: Connection) -> dict[str, str]:
+async def _read_authinfo(session: Connection) -> dict[str, str]:
     rows = await session.fetch("SELECT rolename, authinfo FROM pg_dist_authinfo WHERE nodeid = 0")
     return {row[0]: row[1] for row in rows}
 
@@ -64,10 +61,10 @@ async def mirror_roles(shard: Connection, roles: Mapping[str, Role], passwords: 
     await shard.execute("SET citus.enable_ddl_propagation = off")
     for statement in plan_roles(roles, present, passwords, owner):
         await shard.execute(statement)
-    for name in (await _read_passwords(shard)).keys() & present.keys() - roles.keys():
+    for name in (await _read_authinfo(shard)).keys() & present.keys() - roles.keys():
         with contextlib.suppress(asyncpg.DependentObjectsStillExistError):  # It stays, and its password is forgotten.
             await shard.execute(f"DROP ROLE {quote(name)}")
-    await save_passwords(shard, passwords)
+    await record_roles(shard, passwords)
 
 
 def plan_roles(

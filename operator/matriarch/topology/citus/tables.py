@@ -154,7 +154,7 @@ async def distribute_new_tables(coordinator: Connection, members: Members, journ
         return Problem(NOT_SHARDABLE, str(refusal(plan.obstacles)), needs_user=True)
     failure = journal.data.get("distributionFailure") if tables else None
     slow = f"Distributing {names} blocks writes for long. To do it, deploy a migration; it can be empty."
-    pause = RETRY_SLOW_SECONDS if failure and failure["message"] == slow else RETRY_SECONDS
+    pause = RETRY_SLOW_SECONDS if failure and failure.get("slow") else RETRY_SECONDS
     remaining = 0
     if tables and (failure is None or not 0 <= time.time() - failure["at"] < pause):
         if await coordinator.fetchval(_SIZE, [quote(*name) for name in tables]) > LARGEST_BYTES:
@@ -168,7 +168,7 @@ async def distribute_new_tables(coordinator: Connection, members: Members, journ
         except TRANSIENT_ERRORS:
             return Problem("TableNotDistributed", f"Distributing {names} waits for a lock or a shard.")
         except (_StepTimeoutError, asyncpg.QueryCanceledError):
-            failure = {"at": time.time(), "message": slow}
+            failure = {"at": time.time(), "message": slow, "slow": True}
         except asyncpg.PostgresError as error:
             message = f"Citus cannot distribute {names}: {safe_error_text(error)}{way_out(error)}."
             failure = {"at": time.time(), "message": message}
@@ -176,7 +176,7 @@ async def distribute_new_tables(coordinator: Connection, members: Members, journ
         journal.data["distributionFailure"] = failure
         await journal.save()
     if failure:
-        reason = "TableNotDistributed" if failure["message"] == slow else NOT_SHARDABLE
+        reason = "TableNotDistributed" if failure.get("slow") else NOT_SHARDABLE
         return Problem(reason, failure["message"], needs_user=True)
     return Problem("TableNotDistributed", f"Distributing tables: {remaining} left.") if remaining else None
 

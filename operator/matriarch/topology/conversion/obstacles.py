@@ -31,14 +31,6 @@ SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE 
 """
 
 
-async def default_engine(session: Connection, mode: str) -> EngineName:
-    """Return the engine of a cluster on this server's image whose spec names none."""
-    if mode == "multi-primary":
-        return "pglogical"
-    has_citus = await session.fetchval("SELECT true FROM pg_catalog.pg_available_extensions WHERE name = 'citus'")
-    return "citus" if has_citus else "fdw"
-
-
 async def read_obstacles(session: Connection, topology: Topology, *, whole_server: bool = True) -> list[Obstacle]:
     """Return all obstacles. Without `whole_server`, the backup will have only the session's database."""
     async with session.transaction(readonly=True):

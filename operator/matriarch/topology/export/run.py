@@ -21,8 +21,10 @@ from matriarch.common.reasons import Reason
 from matriarch.move import load
 from matriarch.move.plan import HISTORY_TABLES
 from matriarch.move.target import has_rows
+from matriarch.online_import.catalog import materialized_views
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.postgres.sql import quote
+from matriarch.sql.application import adopt_sql, application_settings, with_function_paths
 from matriarch.sql.catalog import Table
 from matriarch.sql.copy import copy_rows, read_copy_text, transfer_encoding
 from matriarch.sql.row_security import all_rows_visible
@@ -37,7 +39,7 @@ REFUSED = "ExportRefused"
 
 _ALLOW_FOREIGN_TABLES = set_sql({RESTRICTED_KINDS: "view"})
 _ALLOW_VIEWS = set_sql({RESTRICTED_KINDS: ""})
-_MATERIALIZED_VIEWS = "SELECT oid::regclass::text FROM pg_class c WHERE relkind = 'm' ORDER BY c.oid"
+_UNPOPULATED_VIEWS = "SELECT oid::regclass::text FROM pg_class c WHERE NOT relispopulated ORDER BY c.oid"
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +73,6 @@ async def _export(sources: list[Session], target: Session, tracker: ProgressTrac
         await source.execute(_ALLOW_FOREIGN_TABLES)
     tables = list(catalog.tables.values())
     await target.execute(f"{_ALLOW_VIEWS}; BEGIN; LOCK {', '.join(catalog.tables)}")
-    views = [row[0] for row in await target.fetch(_MATERIALIZED_VIEWS)]
     async with all_rows_visible(target, await load.tables_read_by_load(target, tables)):
         if not replace:
             await _require_no_rows(target, tables)
@@ -90,11 +91,29 @@ async def _export(sources: list[Session], target: Session, tracker: ProgressTrac
         tracker.step("verify")
         await target.execute("SET LOCAL search_path = ''")
         rows = await _verify(list(zip(sources, catalogs, strict=True)), target, tables, tracker)
+    await _refresh_views(target, settings["search_path"])
+    views = [row[0] for row in await target.fetch(_UNPOPULATED_VIEWS)]
     await target.execute("COMMIT")
     extensions = catalogs[0].extensions_with_tables
     warnings = [f"The tables of these extensions were not copied: {', '.join(extensions)}."] if extensions else []
     warnings += [f"Refresh these materialized views: {', '.join(views)}."] if views else []
     return ExportResult(rows, warnings)
+
+
+async def _refresh_views(target: Session, search_path: str) -> None:
+    """The migrations computed the materialized views from empty tables, so none may keep its rows."""
+    if not (views := await materialized_views(target)):
+        return
+    application = await application_settings(target)
+    settings = application.of_roles(*application.owners) | {"search_path": search_path}
+    await target.execute(adopt_sql(settings))
+    for view in views:
+        refresh = f"REFRESH MATERIALIZED VIEW {view}"
+        await target.execute("SAVEPOINT refresh")
+        try:
+            await target.execute(with_function_paths(refresh, search_path))
+        except asyncpg.PostgresError:  # as under row security. Reading the view then fails until it is refreshed.
+            await target.execute(f"ROLLBACK TO refresh; {refresh} WITH NO DATA")
 
 
 async def _require_no_rows(target: Session, tables: Sequence[Table]) -> None:

@@ -12,6 +12,7 @@ from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.topology_spec import Member, Role, Topology
 from matriarch.postgres.config.settings import SERIALIZABLE_WRITES
+from matriarch.postgres.member_passwords import derived_password
 from matriarch.sql.sessions import Connection
 from matriarch.topology import stalls
 from matriarch.topology.engine import Journal, Members, MemberState, Outcome, Problem
@@ -147,7 +148,6 @@ async def _check_shards(
     """
     with_copies = []
     topology = members.topology
-    login = await shards.read_login(members, coordinator)
     joined = [shard for shard in topology.members if shard.name in catalog.servers]
 
     async def check(shard: Member) -> Problem | None:
@@ -155,7 +155,7 @@ async def _check_shards(
             async with asyncio.timeout(SHARD_SECONDS), members.connect(shard) as session:
                 state = await shards.read_shard(session)
                 if state is not None and may_change:
-                    await shards.update_role_password(session, login.password)
+                    await shards.update_role_password(session, derived_password(members.superuser_password))
         except (Unavailable, asyncpg.PostgresError, TimeoutError) as error:
             return Problem("MemberUnreachable", f"Shard {shard.name} is unavailable: {safe_error_text(error)}.")
         if state is None:
@@ -183,7 +183,7 @@ async def _check_shards(
     ]
     for shard, problem in zip(joined, await asyncio.gather(*map(check, joined)), strict=True):
         if problem is None and may_change:
-            await shards.update_mapping(coordinator, shard.name, login)
+            await shards.update_mapping(coordinator, shard.name)
         elif problem is not None and (not shard.leaving or catalog.buckets_of(shard.name)):
             problems.append(problem)
     return problems, with_copies

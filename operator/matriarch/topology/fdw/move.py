@@ -19,7 +19,6 @@ import asyncpg
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.conninfo import conninfo_value
-from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql import replication
 from matriarch.sql.sessions import Connection
@@ -27,7 +26,7 @@ from matriarch.topology.engine import Members
 from matriarch.topology.fdw import ddl
 from matriarch.topology.fdw.coordinator import CUTOVER_LOCK, FLUSH, Catalog, begin_with_locks
 from matriarch.topology.fdw.installation import ALLOW_DDL, SHARD_ROLE, TEMPLATES, bucket_schema
-from matriarch.topology.fdw.shards import connection_options, read_login
+from matriarch.topology.fdw.shards import connection_options
 from matriarch.topology.fdw.templates import read_templates
 
 NAME = "matriarch_move"  # of the publication, the slot and the subscription
@@ -101,7 +100,7 @@ async def start_copy(members: Members, coordinator: Connection, move: Move) -> l
         )
         # The agent removes a failover slot from a former primary, where it would retain WAL.
         await source.execute("SELECT pg_create_logical_replication_slot($1, 'pgoutput', failover => true)", NAME)
-        conninfo = await _source_conninfo(members, coordinator, target, move)
+        conninfo = _source_conninfo(members, move)
         await target.execute(
             f"CREATE SUBSCRIPTION {NAME} CONNECTION {literal(conninfo)} PUBLICATION {NAME} "
             "WITH (create_slot = false, failover = true)"
@@ -109,11 +108,8 @@ async def start_copy(members: Members, coordinator: Connection, move: Move) -> l
     return started
 
 
-async def _source_conninfo(members: Members, coordinator: Connection, target: Connection, move: Move) -> str:
+def _source_conninfo(members: Members, move: Move) -> str:
     options = connection_options(members.topology, members.topology.member(move.source)) | {"user": SHARD_ROLE}
-    login = await read_login(members, coordinator)
-    if not (login.in_file and await target.fetchval(HAS_PASSWORD_FILE)):
-        options["password"] = login.password
     options["options"] = replication.SENDER_OPTIONS
     return " ".join(f"{name}={conninfo_value(value)}" for name, value in options.items())
 
@@ -137,7 +133,7 @@ async def try_cutover(members: Members, coordinator: Connection, catalog: Catalo
             or slot.is_lost
         ):
             raise CopyLostError
-        conninfo = await _source_conninfo(members, coordinator, target, move)  # changes with the coordinator's image
+        conninfo = _source_conninfo(members, move)  # changes with the coordinator's image
         if conninfo != await target.fetchval("SELECT subconninfo FROM pg_subscription WHERE subname = $1", NAME):
             await target.execute(f"ALTER SUBSCRIPTION {NAME} CONNECTION {literal(conninfo)}")
         if ready < tables or not await _drain(source, target, time.monotonic() + CATCH_UP_SECONDS):

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import hmac
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from matriarch.common.errors import Refused
 from matriarch.jobs.topology_spec import Member, Topology
 from matriarch.postgres import scram
-from matriarch.postgres.member_passwords import HAS_PASSWORD_FILE, derived_password
+from matriarch.postgres.member_passwords import derived_password
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.sessions import Connection
 from matriarch.topology.engine import Members
@@ -17,6 +16,10 @@ from matriarch.topology.fdw.coordinator import Catalog, is_installed
 from matriarch.topology.fdw.installation import ALLOW_DDL, SHARD_ROLE, shard_script
 
 _SALT_BYTES = 16
+_MAPPING_OPTIONS = {
+    "user": SHARD_ROLE,
+    "password_required": "false",
+}  # The password file has the password.
 _FDW_OPTIONS = {"async_capable": "true", "fetch_size": "1000"}
 _STATE = """
 SELECT version, digest, ARRAY(SELECT substr(nspname, 12)::int FROM pg_namespace WHERE nspname ~ '^matriarch_b[0-9]+$'),
@@ -31,26 +34,6 @@ class ShardState:
     digest: str  # of the last migration step
     buckets: list[int]
     replicates: bool  # It has the publication or the subscription of a move.
-
-
-@dataclass(frozen=True, slots=True)
-class ShardLogin:
-    """The password of SHARD_ROLE, and whether the coordinator has it in its password file."""
-
-    password: str = field(repr=False)
-    in_file: bool
-
-    @property
-    def mapping_options(self) -> dict[str, str]:
-        return {"user": SHARD_ROLE} | ({"password_required": "false"} if self.in_file else {"password": self.password})
-
-
-async def read_login(members: Members, coordinator: Connection) -> ShardLogin:
-    """An older image needs the password in the catalog. That one differs, so it stops working after the update."""
-    if await coordinator.fetchval(HAS_PASSWORD_FILE):
-        return ShardLogin(derived_password(members.superuser_password), in_file=True)
-    password = hmac.new(members.superuser_password.encode(), SHARD_ROLE.encode(), "sha256").hexdigest()
-    return ShardLogin(password, in_file=False)
 
 
 def connection_options(topology: Topology, shard: Member) -> dict[str, str]:
@@ -93,16 +76,16 @@ async def update_role_password(shard: Connection, password: str) -> None:
         await shard.execute(f"ALTER ROLE {SHARD_ROLE} PASSWORD {literal(verifier)}")
 
 
-async def update_mapping(coordinator: Connection, shard: str, login: ShardLogin) -> None:
+async def update_mapping(coordinator: Connection, shard: str) -> None:
     query = "SELECT umoptions FROM pg_user_mappings WHERE srvname = $1 AND umuser = 0"
-    options = {f"{name}={value}" for name, value in login.mapping_options.items()}
+    options = {f"{name}={value}" for name, value in _MAPPING_OPTIONS.items()}
     if options != set(await coordinator.fetchval(query, shard) or ()):
         server = f"USER MAPPING IF EXISTS FOR PUBLIC SERVER {quote(shard)}"
-        await coordinator.execute(f"DROP {server}; {_create_mapping(shard, login)}")
+        await coordinator.execute(f"DROP {server}; {_create_mapping(shard)}")
 
 
-def _create_mapping(shard: str, login: ShardLogin) -> str:
-    options = _options_sql(login.mapping_options)
+def _create_mapping(shard: str) -> str:
+    options = _options_sql(_MAPPING_OPTIONS)
     return f"CREATE USER MAPPING FOR PUBLIC SERVER {quote(shard)} OPTIONS ({options})"
 
 
@@ -113,7 +96,6 @@ def _options_sql(options: dict[str, str]) -> str:
 async def join(members: Members, coordinator: Connection, catalog: Catalog, shard: Member) -> None:
     """Prepare an empty shard and register it. It has no buckets yet. Raises Refused if it has some."""
     topology = members.topology
-    login = await read_login(members, coordinator)
     async with members.connect(shard) as session:
         if await session.fetchval("SELECT count(*) FROM pg_tables WHERE schemaname ~ '^matriarch_b[0-9]+$'"):
             raise Refused(
@@ -123,7 +105,7 @@ async def join(members: Members, coordinator: Connection, catalog: Catalog, shar
             )
         if not await is_installed(session):
             await session.execute(shard_script(topology.owner))
-        await update_role_password(session, login.password)
+        await update_role_password(session, derived_password(members.superuser_password))
     async with members.connect(shard, as_owner=True) as session:
         last_applied = await session.fetchval("SELECT shared FROM matriarch_fdw.state")
         await session.execute(ALLOW_DDL)
@@ -138,8 +120,7 @@ async def join(members: Members, coordinator: Connection, catalog: Catalog, shar
     await coordinator.execute(
         f"CREATE SERVER {quote(shard.name)} TYPE 'matriarch shard' FOREIGN DATA WRAPPER postgres_fdw "
         f"OPTIONS ({_options_sql(options)});"
-        f"GRANT USAGE ON FOREIGN SERVER {quote(shard.name)} TO {quote(topology.owner)};"
-        + _create_mapping(shard.name, login)
+        f"GRANT USAGE ON FOREIGN SERVER {quote(shard.name)} TO {quote(topology.owner)};" + _create_mapping(shard.name)
     )
 
 

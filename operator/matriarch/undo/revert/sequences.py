@@ -11,11 +11,10 @@ from matriarch.undo.revert.plan import LiveTable
 _MAY_ADVANCE = "SELECT has_sequence_privilege($1::text::regrole, $2::oid, 'UPDATE')"
 
 
-async def settle_sequences(session: Session, table: LiveTable, *, is_span: bool, apply: bool) -> list[str]:
-    """Advance or warn about each sequence that is behind the table's restored values. Return the warnings.
+async def settle_sequences(session: Session, table: LiveTable, *, apply: bool) -> list[str]:
+    """Advance each sequence that is behind the table's restored values, if the table's owner may set it.
 
-    Only the undo of a time span (`is_span`) advances sequences, and only those that the table's owner may set. Without
-    `apply`, this is a preview that changes nothing.
+    Returns warnings about the others. Without `apply`, this is a preview that changes nothing.
     """
     warnings = []
     for use in (await read_sequence_uses(session, [table.root.oid]))[table.root.oid]:
@@ -25,11 +24,13 @@ async def settle_sequences(session: Session, table: LiveTable, *, is_span: bool,
         # In the plan, `target` is the row as it will be restored, and `live` is the row as it is now.
         restored = f"""(SELECT (target).{name} AS id FROM {table.plan}
                         WHERE action = 'insert' OR (target).{name} IS DISTINCT FROM (live).{name}) restored"""
-        used = await read_furthest(session, use.sequence, "id", restored)
+        # A placeholder row with the last possible ID must not exhaust the sequence.
+        end = use.sequence.maximum if use.sequence.increment > 0 else use.sequence.minimum
+        used = await read_furthest(session, use.sequence, f"nullif(id, {end})", restored)
         if used is None or not await is_behind(session, use.sequence, used):
             continue
 
-        advances = is_span and await session.fetchval(_MAY_ADVANCE, table.root.owner, use.sequence.oid)
+        advances = await session.fetchval(_MAY_ADVANCE, table.root.owner, use.sequence.oid)
         if advances and apply:
             await catch_up(session, use.sequence, used)
             continue

@@ -111,7 +111,7 @@ async def revert(
         )
     for table, changed in zip(tables, difference, strict=True):
         result = await report.add_counts(session, table, result)
-        warnings += await settle_sequences(session, table, is_span=is_span, apply=writes)
+        warnings += await settle_sequences(session, table, apply=writes)
         if changed.span and changed.span.was_emptied:
             warnings += await report.warn_of_new_rows(session, table)
     result = replace(result, warnings=(*result.warnings, *warnings))

@@ -6,11 +6,11 @@ import asyncio
 import time
 
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.decide.objects import status_of
 from matriarch.kube.cancel_requests import request_cancel
 from matriarch.kube.client import Kube, Object
 from matriarch.reports.activity import ACTIVITY_PATH, Activity, Cancellation, oldest_first, sqlite_has_no_activity
 from matriarch.reports.insights import SkippedCheck
-from matriarch.repository.records import status as status_of
 from matriarch.resources.members import members, owner_of
 from matriarch.web.kubernetes import clusters, lookup
 from matriarch.web.kubernetes.monitors import MonitorReader, QueryTextAccess, query_text_access

@@ -5,13 +5,17 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from matriarch.common.errors import Refused
+from matriarch.decide.backup.choice import (
+    SourceCluster,
+    parse_target,
+)
+from matriarch.decide.backup.record import parse_backups
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Conflict
 from matriarch.kube.listing import backups_of
-from matriarch.repository import records
+from matriarch.repository.resource_names import find_resource
 from matriarch.web import requests
 from matriarch.web.kubernetes.lookup import get_resource
-from matriarch.web.kubernetes.recovery import latest_for_target
 from matriarch.web.requests import ResourceRequest
 
 
@@ -41,7 +45,6 @@ async def create(kube: Kube, request: ResourceRequest, namespace: str, cluster: 
 
 async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cluster: str) -> Object:
     target = request.given.get("target")
-    backup_id = request.given["backupId"]
     if target is None:
         await get_resource(kube, "DatabaseCluster", namespace, cluster)
     elif await kube.get("DatabaseCluster", namespace, target) is not None:
@@ -50,9 +53,8 @@ async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cl
             f"data of {cluster}.",
             reason="TargetExists",
         )
-    backups = await backups_of(kube, namespace, cluster)
-    if backup_id == "latest" and "recoveryTarget" in request.given:
-        source = await kube.get("DatabaseCluster", namespace, cluster)
-        backup_id = latest_for_target(source, backups, request.given["recoveryTarget"])
-    backup = records.find_backup(backup_id, backups, has_recovery_target="recoveryTarget" in request.given)
-    return requests.restore_for(request, cluster, backup["metadata"]["name"])
+    backups = parse_backups(await backups_of(kube, namespace, cluster))
+    present = SourceCluster.parse(await kube.get("DatabaseCluster", namespace, cluster))
+    recovery_target = parse_target(request.given.get("recoveryTarget") or {})
+    backup = find_resource(request.given["backupId"], backups, recovery_target, present)
+    return requests.restore_for(request, cluster, backup.name)

@@ -9,9 +9,9 @@ from typing import Any
 from matriarch.common.units import parse_size
 from matriarch.decide.health.cluster import assess_cluster
 from matriarch.decide.health.rules import rule_for
+from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
 from matriarch.reports.health import Assessment
-from matriarch.repository.records import status as status_of
 from matriarch.resources.members import total_instances
 from matriarch.web import health, models
 

@@ -16,15 +16,15 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
 import aiohttp
+import msgspec
 
 from matriarch.common import pki
-from matriarch.common.documents import from_document
 from matriarch.common.errors import Unavailable
 from matriarch.common.text_limits import MAX_STATUS_TEXT
+from matriarch.decide.objects import status_of
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden
 from matriarch.postgres.monitoring import METRICS_PORT, QUERIES_PORT, TOKEN_HEADER, TOKEN_KEY
-from matriarch.repository.records import status as status_of
 from matriarch.resources import names
 from matriarch.web.kubernetes import clusters
 
@@ -120,7 +120,7 @@ class Monitors:
                 status, body = await self._get(cluster, instance, host, path, access)
             document = json.loads(body, parse_constant=lambda _: None)
             if status == 200:
-                return from_document(kind, document)
+                return msgspec.convert(document, kind)
             message = str(document["message"])[:MAX_STATUS_TEXT]
         except TimeoutError:
             raise _unavailable(instance, "did not respond in time. Check that no NetworkPolicy blocks it") from None

@@ -12,8 +12,8 @@ from urllib.parse import urlencode
 
 from matriarch.common.errors import Refused
 from matriarch.common.text_limits import MAX_ECHOED_INPUT
+from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
-from matriarch.repository.records import status as status_of
 from matriarch.resources import names
 from matriarch.resources.members import owner_of
 from matriarch.web import health, models

@@ -5,21 +5,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
-from matriarch.common.errors import Refused
-from matriarch.common.reasons import Reason
-from matriarch.common.typed_time import to_rfc3339
-from matriarch.decide.backup.outcome import is_good_backup
+from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.backup.recoverable import recovery_windows
-from matriarch.decide.restore.backup_resource_choice import choose_for_target
-from matriarch.decide.restore.pitr import Target
+from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
-from matriarch.repository.records import physical_backup
-from matriarch.repository.records import status as status_of
 from matriarch.web import models, responses
 
 MAX_ENTRIES = 20
@@ -29,8 +21,9 @@ def recovery(
     cluster: Object, backups: Sequence[Object], schedules: Sequence[Object], restores: Sequence[Object]
 ) -> models.Recovery:
     name = cluster["metadata"]["name"]
-    finished = sorted(status_of(backup)["finishedAt"] for backup in backups if _is_good(backup))
-    backup_names = {backup["metadata"]["name"] for backup in backups}
+    records = parse_backups(backups)
+    finished = sorted(responses.timestamp(b.finished_at) for b in records if b.is_good and b.finished_at)
+    backup_names = {backup.name for backup in records}
     related = [
         entry
         for entry in map(responses.restore, restores)
@@ -49,38 +42,6 @@ def recovery(
         "drills": sorted(drills, key=lambda drill: drill["completed"] or "", reverse=True)[:MAX_ENTRIES],
         "restores": sorted(related, key=lambda restore: restore["created"] or "", reverse=True)[:MAX_ENTRIES],
     }
-
-
-def latest_for_target(cluster: Object | None, backups: Sequence[Object], requested: Object) -> str:
-    """Return the Backup that `latest` means with a recovery target. Raises Refused if all ended after the target."""
-    status = status_of(cluster or {})
-    physical = [physical_backup(backup, status) for backup in backups if _is_physical(backup) and _is_good(backup)]
-    target = _parse_target(requested)
-    if not physical or target is None:
-        return "latest"  # SQLite, or a mistake that the API server or the Restore explains
-    if (chosen := choose_for_target(physical, target)) is None:
-        oldest = responses.timestamp(min(backup.finished for backup in physical))
-        message = f"No physical backup ended before {target.value}. The oldest ended at {oldest}."
-        raise Refused(message, reason=Reason.TARGET_TOO_EARLY)
-    return chosen.name
-
-
-def _parse_target(requested: Mapping[Any, Any]) -> Target | None:
-    for kind, value in requested.items():
-        with suppress(ValueError):
-            if kind == "to" and value in ("latest", "immediate"):
-                return Target(value)
-            if kind in ("time", "lsn", "xid", "name") and isinstance(value, str):
-                return Target(kind, to_rfc3339(value) if kind == "time" else value)
-    return None
-
-
-def _is_physical(backup: Object) -> bool:
-    return bool(backup["spec"].get("method") == "physical")
-
-
-def _is_good(backup: Object) -> bool:
-    return is_good_backup(backup) and "finishedAt" in status_of(backup)
 
 
 def _archive_windows(cluster: Object) -> list[models.RecoveryWindow]:

@@ -1,5 +1,6 @@
 # Clusters with backups, a schedule and a Restore.
-# `fresh` is a new cluster. `serving` has a primary, backups and a drill. `idle` is due for repository maintenance.
+# `fresh` is a new cluster whose store has proved empty. Its key is one that 0.7.0 generated.
+# `serving` has a primary, backups and a drill. `idle` is due for repository maintenance.
 apiVersion: v1
 kind: Secret
 metadata: {name: s3}
@@ -13,6 +14,20 @@ stringData: {key.json: "{}"}
 apiVersion: v1
 kind: Secret
 metadata: {name: serving-backup-key}
+stringData: {key: "0000000000000000000000000000000000000000000000000000000000000000"}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: fresh-backup-key
+  labels:
+    app.kubernetes.io/component: backup
+    app.kubernetes.io/instance: fresh
+    app.kubernetes.io/managed-by: matriarch
+    app.kubernetes.io/name: matriarch
+    matriarch.dev/backup-of: fresh
+    matriarch.dev/job: key
+  annotations: {argocd.argoproj.io/sync-options: Prune=false, matriarch.dev/key-id: 0123456789abcdef}
 stringData: {key: "0000000000000000000000000000000000000000000000000000000000000000"}
 ---
 apiVersion: v1
@@ -34,6 +49,8 @@ spec:
     stores:
       - name: s3
         s3: {bucket: backups, endpoint: "https://127.0.0.1:9", credentials: {secretName: s3}}
+status:
+  bootstrap: {phase: Empty}
 ---
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

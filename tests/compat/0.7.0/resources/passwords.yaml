@@ -55,6 +55,20 @@ metadata:
   name: serving-backup
   labels: {matriarch.dev/cluster: serving}
 ---
+apiVersion: matriarch.dev/v1alpha1
+kind: DatabaseCluster
+metadata: {name: searching}
+spec:
+  version: "17"
+  instances: 1
+  storage: {size: 1Gi}
+  bootstrap: {fromStore: IfPresent}
+  backup:
+    encryption: {keySecret: {name: serving-backup-key}}
+    stores:
+      - name: s3
+        s3: {bucket: backups, endpoint: "https://127.0.0.1:9", credentials: {secretName: s3}}
+---
 # Only Jobs and the Import's worker would connect to the store and the source, and no Pod runs here.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

@@ -168,7 +168,7 @@ def test_the_url_names_the_restored_database(empty: Postgres, store: LocalDirect
     matriarch("restore", "--to", empty.url("shop"), "--no-amcheck", *store_options)
     assert empty.sql(COUNT, database="shop") == [(3,)]
     empty.sql("DELETE FROM customer", database="shop")
-    assert "has 0 rows" in matriarch("verify", "--against", empty.url("shop"), *store_options, code=1)
+    assert "has 0 rows" in matriarch("verify", "--url", empty.url("shop"), *store_options, code=1)
 
 
 def test_the_database_in_the_url_is_never_ignored(cluster: Postgres, empty: Postgres, store: LocalDirectory) -> None:

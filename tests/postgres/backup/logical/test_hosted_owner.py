@@ -276,15 +276,15 @@ def test_restore_reverts_a_partly_applied_deploy(hosted: Hosted, tmp_path: Path)
     matriarch("migrate", "resolve", *project, "--applied", "0_init")
     hosted.owner("ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
     before = hosted.dump()
-    assert "division by zero" in matriarch("migrate", "deploy", *project, *store, "--rehearse", code=1)
-    assert hosted.dump() == before
     assert "division by zero" in matriarch("migrate", "deploy", *project, *store, code=1)
+    assert hosted.dump() == before
+    assert "division by zero" in matriarch("migrate", "deploy", *project, *store, "--no-rehearse", code=1)
     assert hosted.dump() != before
     matriarch("restore", *store, "--to", url, "--in-place", "--drop-old", "--yes")
     assert hosted.dump() == before
     matriarch("restore", *store, "--to", url, "--in-place", "--yes")
     hosted.owner("ALTER TABLE orders NO FORCE ROW LEVEL SECURITY")
-    matriarch("verify", *store, "--against", url)
+    matriarch("verify", *store, "--url", url)
 
 
 def test_an_application_in_the_database_postgres(target: Postgres, store: LocalDirectory) -> None:

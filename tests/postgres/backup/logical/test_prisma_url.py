@@ -1,4 +1,4 @@
-"""Prisma's DATABASE_URL works unchanged with --url, --against and --to, over a socket and over TLS."""
+"""Prisma's DATABASE_URL works unchanged with --url and --to, over a socket and over TLS."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def test_backup_compare_and_restore(secure: Postgres, target: Postgres, tmp_path
     url = tls_url(secure, f"sslaccept=strict&sslcert={secure.folder}/ca.crt")
     to = f"postgresql://postgres@localhost/app?host={target.folder}&{POOL}&options=-c%20work_mem%3D5MB"
     matriarch("backup", "--url", url, *store)
-    matriarch("verify", "--against", url, *store)
+    matriarch("verify", "--url", url, *store)
     matriarch("restore", "--to", to, *store)
     assert target.sql("SELECT count(*) FROM shop.t", database="app") == [(100,)]
 

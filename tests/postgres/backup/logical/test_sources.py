@@ -39,7 +39,6 @@ def pair(tools: Path, short_folder: Path, tmp_path: Path) -> Iterator[tuple[Post
         primary.create()
         primary.sql("CREATE DATABASE app")
         primary.sql("CREATE TABLE t AS SELECT i, md5(i::text) w FROM generate_series(1, 5000) i", database="app")
-        primary.sql("CREATE UNLOGGED TABLE u AS SELECT 1 AS i", database="app")
         standby = primary.clone(standby.folder)
         yield primary, standby
     finally:
@@ -63,15 +62,12 @@ def test_a_standby_is_preferred(pair: tuple[Postgres, Postgres], tmp_path: Path,
     opened = make_backup(store, primary, servers=[primary.server(), standby.server()], prefer="standby")
     (database,) = opened.details.databases
     assert (opened.body.origin.source, database.source) == ("standby", "standby")
-    assert database.unlogged_skipped == ("public.u",)
-    assert any("unlogged" in w for w in opened.body.warnings)
     assert restore_backup(store, target).rows == 5000
 
     standby.stop()
     opened = make_backup(store, primary, servers=[standby.server(), primary.server()], prefer="standby")
     assert opened.body.origin.source == "primary"
     assert any("No standby" in w for w in opened.body.warnings)
-    assert {t.name for t in opened.details.databases[0].tables} == {"t", "u"}
 
     primary.stop()
     with pytest.raises(Unavailable) as error:
@@ -79,6 +75,25 @@ def test_a_standby_is_preferred(pair: tuple[Postgres, Postgres], tmp_path: Path,
     assert error.value.reason == "SourceUnavailable"
     primary.start()
     standby.start()
+
+
+def test_unlogged_tables_are_read_from_the_primary_while_it_responds(
+    pair: tuple[Postgres, Postgres], tmp_path: Path, target: Postgres
+) -> None:
+    primary, standby = pair
+    primary.sql("CREATE UNLOGGED TABLE u AS SELECT 1 AS i", database="app")
+    wait_until_caught_up(primary, standby)
+    store = local_store(tmp_path / "store")
+    servers = [standby.server(), primary.server()]
+    opened = make_backup(store, primary, servers=servers, prefer="standby")
+    assert (opened.body.origin.source, opened.body.warnings) == ("primary", ())
+    restore_backup(store, target)
+    assert target.sql("TABLE u", database="app") == [(1,)]
+
+    primary.stop()
+    opened = make_backup(store, primary, servers=servers, prefer="standby")
+    assert opened.details.databases[0].unlogged_skipped == ("public.u",)
+    assert any("public.u" in warning for warning in opened.body.warnings)
 
 
 def test_recovery_conflict_on_the_standby_falls_back_to_the_primary(
@@ -105,7 +120,7 @@ def test_recovery_conflict_on_the_standby_falls_back_to_the_primary(
     opened = make_backup(store, primary, servers=[standby.server(), primary.server()], prefer="standby")
     assert roles[0] == "standby"
     assert opened.body.origin.source == "primary"
-    assert restore_backup(store, target).rows == 4001
+    assert restore_backup(store, target).rows == 4000
 
 
 def test_database_dropped_during_the_backup_is_skipped(

@@ -55,7 +55,7 @@ def test_sqlite_is_migrated_backed_up_restored_and_moved(command: Command, tmp_p
             assert f"process {os.getpid()}" in command(*restore, expect=1)
     command(*restore)
     target.sql("CREATE DATABASE moved")
-    command("move", "--from", "file:app.db", "--to", target.url("moved"), "--create-schema")
+    command("move", "--url", "file:app.db", "--to", target.url("moved"), "--create-schema")
     assert target.sql("SELECT * FROM note ORDER BY id", database="moved") == [(1, "a"), (2, "b")]
 
 

@@ -26,7 +26,7 @@ from matriarch.jobs.spec import JobSpec, RecoveryTarget, VerifyTask
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.repository import catalog, expire, lineage
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import inspect_backups
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.base import Store
@@ -224,15 +224,12 @@ def test_a_chain_with_a_broken_link_is_refused_before_anything_is_changed(
     found = run_verify_job(tmp_path / "store", tmp_path / "keys", backups[2])
     assert not found.ok
     assert backups[link].body.id in found.message
-    store_catalog = catalog.read_catalog(store)
     if damage != "map altered":  # that is detected only when the map is read
-        assert backups[2].body.id in {b.id for b in inspect_backups(store, store_catalog, [KEY]) if b.defects}
-        good = {f.id: f.good for f in expire.gather_facts(store, store_catalog, [KEY], Retention())}
-        assert not good[backups[2].body.id]
+        assert backups[2].body.id in {b.id for b in read_inventory(store, [KEY]).backups if b.defects}
         assert not any(
             f.good for f in wal_expire.plan_expiry(store, [KEY], None).archive.backups if f.id == backups[2].body.id
         )
-    plan = expire.plan(store, store_catalog, [KEY], Retention(count=1), store.now())
+    plan = expire.plan(store, read_inventory(store, [KEY]), Retention(count=1))
     assert plan.delete == () or backups[0].body.id not in plan.delete
 
 

@@ -18,6 +18,7 @@ import pytest
 
 from matriarch.agent.postgres.bootstrap import _BACKUP_FUNCTIONS
 from matriarch.repository import catalog, expire
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.spec import Retention
 from matriarch.sql.server import Server
 from tests.postgres.backup.bed import KEY, ROLES, Postgres, local_store
@@ -195,8 +196,7 @@ def test_random_kills_leave_chains_intact(primary: Postgres, workdir: Path, tmp_
     assert lineage.type == "incremental"
     store_catalog = catalog.read_catalog(store)
     assert store_catalog.broken == ()
-    good = expire.gather_facts(store, store_catalog, [KEY], Retention())
-    assert all(f.good for f in good)
+    assert all(backup.is_good for backup in read_inventory(store, [KEY]).backups)
     assert expire.retain(store, [KEY], Retention(count=1), None).frozen is None
     assert_restore_matches(primary, store, workdir / f"k{time.monotonic_ns() % 10**9}")
 

@@ -15,9 +15,9 @@ def test_next_xid_follows_a_commit_that_waits_for_a_replica(
 ) -> None:
     """The commit is already in the WAL, but no snapshot's xmax is past it yet."""
     store = local_store(tmp_path / "store")
+    source.sql("CREATE TABLE numbers (n int)")
     standby = source.clone(short_folder / "numbers")
     try:
-        source.sql("CREATE TABLE numbers (n int)")
         source.sql("ALTER SYSTEM SET synchronous_standby_names = 'nobody'", "SELECT pg_reload_conf()")
         waiting = threading.Thread(target=source.sql, args=("INSERT INTO numbers VALUES (1)",))
         waiting.start()

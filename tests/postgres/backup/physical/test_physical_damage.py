@@ -17,9 +17,9 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
-from matriarch.repository import catalog, expire
+from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.spec import Retention
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import (
@@ -194,8 +194,6 @@ def test_logical_and_physical_backups_are_not_interchangeable(store: Store, tmp_
 
 
 def test_a_backup_with_a_missing_pack_does_not_count(store: Store) -> None:
-    facts = expire.gather_facts(store, catalog.read_catalog(store), [KEY], Retention())
-    assert [f.good for f in facts] == [True, True, True]
+    assert [backup.is_good for backup in read_inventory(store, [KEY]).backups] == [True, True, True]
     packs(store)[2].unlink()
-    facts = expire.gather_facts(store, catalog.read_catalog(store), [KEY], Retention())
-    assert [f.good for f in facts] == [False, True, True]
+    assert [backup.is_good for backup in read_inventory(store, [KEY]).backups] == [False, True, True]

@@ -25,8 +25,8 @@ from matriarch.backup.postgresql.basebackup.pack_reader import PackReader
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE, check
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.repository import catalog, expire
-from matriarch.repository.spec import Retention
+from matriarch.repository import catalog
+from matriarch.repository.inventory import read_inventory
 from tests.postgres.backup.bed import KEY, Postgres, keys_in, local_store
 from tests.postgres.backup.physbed import (
     amcheck,
@@ -303,7 +303,7 @@ def test_a_bad_page_makes_the_backup_suspect(source: Postgres, workdir: Path, tm
         source.sql("DROP TABLE broken")
     assert opened.body.suspect
     assert any(name in w and f"block {offset // PAGE}" in w for w in opened.body.warnings)
-    facts = {f.id: f.good for f in expire.gather_facts(store, catalog.read_catalog(store), [KEY], Retention())}
+    facts = {backup.id: backup.is_good for backup in read_inventory(store, [KEY]).backups}
     assert facts == {good.body.id: True, opened.body.id: False}
     with pytest.raises(Refused, match="Suspect") as error:
         physical_restore(store, tmp_path / "data")

@@ -14,7 +14,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.sql.server import Server
-from tests.compat.release import V0_6, Checkout
+from tests.compat.release import LATEST, Checkout
 from tests.postgres.backup.bed import KEY, Postgres, keys_in
 from tests.postgres.backup.physbed import physical_backup, physical_restore, start_restored_server
 from tests.postgres.backup.timing import wait_for
@@ -55,7 +55,7 @@ def restored_rows(folder):
         restored.stop()
 
 
-def test_release_0_6_restores_a_chain_from_both_readers(reader, server, store, workdir, tmp_path):
+def test_the_previous_release_restores_a_chain_from_both_readers(reader, server, store, workdir, tmp_path):
     pgdata = server.folder / "data"
     full = physical_backup(store, server)
     server.sql("UPDATE t SET n = 1 WHERE id % 100 = 0")
@@ -64,7 +64,7 @@ def test_release_0_6_restores_a_chain_from_both_readers(reader, server, store, w
     assert full.manifest.architecture == process_architecture()
 
     (tmp_path / "release").mkdir()
-    release = Checkout(V0_6.check_out(tmp_path / "release"))
+    release = Checkout(LATEST.check_out(tmp_path / "release"))
     key = {"BACKUP_ENCRYPTION_KEY": KEY.secret.hex()}
     release.output("restore", "--store", tmp_path / "store", "--to-directory", workdir / "new" / "data", env=key)
 

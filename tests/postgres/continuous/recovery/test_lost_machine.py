@@ -18,7 +18,8 @@ from dev.applications.wagtail import Wagtail
 from dev.host import DevError
 from dev.servers import s3
 from tests.postgres.backup.faultproxy import Fault, in_front_of
-from tests.postgres.continuous.machine import bucket_settings, eventually
+from tests.postgres.continuous.machine import eventually
+from tests.support.project import bucket_settings
 
 SECONDS = float(os.environ.get("CONTINUOUS_SECONDS", "60"))
 IS_FULL = SECONDS >= 600

@@ -35,8 +35,8 @@ def test_restore_to_a_time_replaces_only_the_projects_database(new_server, new_p
     project.await_archived(server.add_note(3))
     drill = project.run("drill", "--query", "SELECT array_agg(id ORDER BY id) = '{1,2,3}' FROM note")
     assert drill["queries"] == 1
-    assert serve.log.count("BaseBackupComplete") == 1
-    assert "RecoveryNotPossibleHere" not in serve.log
+    assert serve.output.count("BaseBackupComplete") == 1
+    assert "RecoveryNotPossibleHere" not in serve.output
 
 
 def test_plain_restore_goes_to_the_end_unless_the_database_was_emptied(new_server, new_project):
@@ -159,7 +159,7 @@ def test_owner_is_archived_through_a_separate_login(new_server, new_project):
     serve.await_event("ContinuousBackupFailed")
     serve.await_event("BackupComplete")
     serve.stop()
-    (advice,) = re.findall(r"CREATE ROLE .* TO continuous_backup;", serve.log)
+    (advice,) = re.findall(r"CREATE ROLE .* TO continuous_backup;", serve.output)
     server.sql(advice, database="postgres")
     project.settings["BACKUP_CONTINUOUS_URL"] = server.url("continuous_backup", "postgres")
 
@@ -257,7 +257,7 @@ def test_each_store_gets_its_own_archive_even_without_encryption(new_server, new
     project.settings["BACKUP_STORE"] += f",{second}"
     serve = project.serve()
     serve.await_event("BaseBackupComplete", 2)
-    assert "ContinuousBackupFailed" not in serve.log
+    assert "ContinuousBackupFailed" not in serve.output
     serve.stop()
     shutil.rmtree(project.store_path)
     earlier = server.add_note(1)

@@ -15,7 +15,8 @@ from pathlib import Path
 import apsw
 import pytest
 
-from tests.postgres.continuous.machine import PATIENCE, Project, eventually
+from tests.postgres.continuous.machine import Project, eventually
+from tests.support.postgres import PATIENCE
 
 # The migration tool opens the copy, and then waits in a grandchild until the test lets it finish.
 _TOOL = """
@@ -143,7 +144,7 @@ async def has_locale(session, name):
 recovery_check._has_locale = has_locale
 """
     serve = project.serve(patch=slow_trial)
-    eventually(lambda: "the trial server runs" in serve.log, "the trial server starts")
+    eventually(lambda: "the trial server runs" in serve.output, "the trial server starts")
     assert any(b"/postgres\0" in line for line in _processes(project))
     serve.kill()
     eventually(lambda: not _processes(project), "no process remains")

@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.agent.election import voting
-from matriarch.agent.election.ballots import parse_ballot
 from matriarch.agent.election.candidate import ElectionDeferred, complete_handed_over_election, run_election
 from matriarch.agent.primary import demotion
 from matriarch.common.errors import Refused
@@ -22,7 +21,7 @@ from matriarch.decide.ha.member import Member
 from matriarch.postgres.timeline import WalPosition
 from tests.unit.agent.election.replay_fakes import END, fake_primary, voter_group, wal_sender
 from tests.unit.decide.cluster.samples import ready_cluster
-from tests.unit.support.herd import A, B, C, VoterGroup
+from tests.unit.support.herd import A, B, C
 
 MIB = 1 << 20
 EQUAL_POSITIONS = {m: WalPosition(1, END) for m in (A, B, C)}
@@ -80,30 +79,6 @@ async def test_lagging_candidate_hands_election_over_to_up_to_date_replica(monke
     monkeypatch.setattr(herd, "post", failing_post)
     assert await run_election(herd.b) is None
     assert herd.api.state.holder == C
-
-
-async def test_older_agent_without_replay_position_is_still_electable(monkeypatch: pytest.MonkeyPatch) -> None:
-    herd = voter_group(monkeypatch, b=100 * MIB)
-    ballot = await voting.prevote(herd.b, 6)
-    assert ballot["replayed"] == END - 100 * MIB
-    del ballot["replayed"]
-    assert parse_ballot(ballot, B).replayed == 0
-
-    async def prevote(*_: object) -> dict[str, Any]:
-        return dict(ballot)
-
-    monkeypatch.setattr(herd, "post", _answered_by(herd, prevote))
-    with pytest.raises(ElectionDeferred, match="orders-2 was asked to run for election"):
-        await run_election(herd.c)
-
-
-def _answered_by(herd: VoterGroup, prevote: Any) -> Any:
-    post = herd.post
-
-    async def answer(to: str, path: str, body: Any, **limits: float) -> dict[str, Any]:
-        return await (prevote() if path == "/v1/prevote" else post(to, path, body, **limits))
-
-    return answer
 
 
 async def test_only_replica_with_newest_wal_wins_after_replaying_most_of_it(

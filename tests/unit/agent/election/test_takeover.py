@@ -33,7 +33,7 @@ class TakeoverCluster(VoterGroup):
     async def get(self, name: str, _: str, **__: object) -> dict[str, Any]:
         if name not in self.replies:
             raise Unavailable(f"{name} does not answer")
-        defaults = {"role": "none", "system_identifier": "7", "streaming": False, "promised": 0}
+        defaults = {"role": "none", "system_identifier": "7", "streaming": False, "upstream": "", "promised": 0}
         return {"instance": name, "incarnation": "3" * 12, **defaults, **self.replies[name]}
 
 

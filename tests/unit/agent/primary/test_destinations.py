@@ -51,17 +51,14 @@ async def test_only_streaming_replicas_that_accept_clients_are_readable(peers: F
     assert await readable_after(replicas, fake_sender("orders-2")) == frozenset(), "its server was started again"
 
 
-@pytest.mark.parametrize("later", [{"lets_in": True}, {}])
-async def test_replica_with_closed_gate_is_asked_again(
-    peers: FakePeers, later: dict[str, Any], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_replica_with_closed_gate_is_asked_again(peers: FakePeers, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(destinations, "ASK_INTERVAL", 0)
     replicas = _readers(peers)
     for reply in ({"lets_in": False}, Unavailable("no answer")):
         peers.response = reply
         assert await readable_after(replicas, fake_sender("orders-2")) == frozenset()
     await asyncio.sleep(0.01)
-    peers.response = later
+    peers.response = {"lets_in": True}
     assert await readable_after(replicas, fake_sender("orders-2")) == {"orders-2"}
 
 

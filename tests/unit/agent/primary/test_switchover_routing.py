@@ -58,7 +58,7 @@ class _FakeMember:
     [
         ({"waits": True}, True),
         ({"waits": False}, False),
-        (Refused("an older agent", reason="NotFound"), False),
+        (Refused("not a standby"), False),
         (Unavailable("no answer"), False),
     ],
 )

@@ -15,7 +15,6 @@ from matriarch.backup.sqlite.pod_monitor import Monitor
 from matriarch.backup.sqlite.pod_volume import create_database, maintenance_lock
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt
-from matriarch.common.jsonclass import encode
 from matriarch.decide.sqlite.cluster import SqliteFacts, availability, cluster_conditions
 from matriarch.insights.sqlite.source import SqliteSource
 from matriarch.sql.sqlite.check_request import request_check, requested_at
@@ -142,7 +141,6 @@ async def test_a_wrong_index_is_reported_until_it_is_rebuilt_and_leaves_the_data
     clock.now += 30
     report = monitor.poll()
     assert (report.index_mismatch, requested_at(notes)) == (False, None)
-    assert "index_mismatch" not in encode(report), "an older operator rejects unknown fields"
 
 
 async def test_a_violated_foreign_key_requests_no_check(notes):

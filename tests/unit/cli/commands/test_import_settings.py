@@ -1,4 +1,4 @@
-"""What `matriarch import-settings --print` writes to a file and to a terminal."""
+"""What `matriarch import-settings --dry-run` writes to a file and to a terminal."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FILES = sorted((Path(__file__).parents[1] / "settings_import").glob("*.env"))
 
 def test_the_environment_is_read_by_default() -> None:
     settings = {"BACKUP_S3_BUCKET": "acme", "BACKUP_S3_ACCESS_KEY": "a", "BACKUP_S3_SECRET_KEY": "b"}
-    result = matriarch("import-settings", "orders", "-n", "prod", "--print", **settings)
+    result = matriarch("import-settings", "orders", "-n", "prod", "--dry-run", **settings)
     assert result.returncode == 0
     assert "BACKUP_RETENTION_DAYS=30" in result.stderr
     found = list(yaml.safe_load_all(result.stdout))

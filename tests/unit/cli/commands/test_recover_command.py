@@ -60,9 +60,8 @@ def test_times_are_read_as_typed(tmp_path: Path, started: list[dict[str, object]
     assert started[0]["--restore-file"] == {"source": {"store": {"asOf": "2026-03-01T14:05:00Z"}}}
 
 
-@pytest.mark.parametrize("option", ["--backup", "--from"])
-def test_the_journal_keeps_the_released_key(option: str, started: list[dict[str, object]]) -> None:
-    assert exit_code("corruption", option, "nightly") == 0
+def test_the_journal_keeps_the_released_key(started: list[dict[str, object]]) -> None:
+    assert exit_code("corruption", "--backup", "nightly") == 0
     assert {key: value for key, value in started[0].items() if value} == {"--from": "nightly"}
 
 

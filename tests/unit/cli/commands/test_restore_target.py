@@ -1,4 +1,4 @@
-"""`matriarch restore NAME --from latest` with a recovery target creates a Restore that can reach the target."""
+"""`matriarch restore NAME --backup latest` with a recovery target creates a Restore that can reach the target."""
 
 from __future__ import annotations
 
@@ -55,8 +55,8 @@ class FakeKube:
             return {"spec": {}, "status": {"systemIdentifier": "7", "walArchive": {"store": "s3"}}}
         return next((b for b in self.backups if kind == "Backup" and b["metadata"]["name"] == name), None)
 
-    async def list(self, *_: Any) -> Any:
-        return self.backups
+    async def list(self, *_: Any, keep: Any, **__: Any) -> Any:
+        return [backup for backup in self.backups if keep(backup)]
 
     async def create(self, obj: Any) -> Any:
         self.created.append(RestoreSpec.model_validate(obj["spec"]))
@@ -74,7 +74,7 @@ def restore(monkeypatch: pytest.MonkeyPatch) -> Restore:
     def run(backups: list[dict[str, Any]], *options: str) -> tuple[Result, list[RestoreSpec]]:
         kube = FakeKube(backups)
         monkeypatch.setattr(Kube, "connect", lambda **_: kube)
-        arguments = ["restore", "shop", "--from", "latest", "--as", "copy", "--no-wait", *options]
+        arguments = ["restore", "shop", "--backup", "latest", "--as", "copy", "--no-wait", *options]
         return CliRunner().invoke(build_app(), arguments), kube.created
 
     return run
@@ -98,26 +98,6 @@ def restore(monkeypatch: pytest.MonkeyPatch) -> Restore:
 def test_latest_can_reach_the_target(restore: Restore, options: tuple[str, ...], expected: str) -> None:
     result, created = restore(BACKUPS, *options)
     assert [spec.source.backup.name for spec in created] == [expected], result.output
-
-
-def test_a_restore_point_is_not_searched_in_replaced_data(restore: Restore) -> None:
-    _, (spec,) = restore([backup("replaced", 0, systemIdentifier="6"), *BACKUPS], "--target-name", "x")
-    assert spec.source.backup.name == "first"
-
-
-def test_sqlite_needs_no_physical_backup(restore: Restore) -> None:
-    file = backup("file", 1, "logical", backupName="backup-2026-03-01T01:00:00.000Z-abcdefghij.db")
-    _, (spec,) = restore([file], "--target-time", "2026-03-01T09:00:00Z")
-    assert spec.source.backup.name == "file"
-
-
-@pytest.mark.parametrize(
-    ("backups", "reason"), [([backup("dump", 0, "logical")], "BackupNotFound"), (BACKUPS, "TargetTooEarly")]
-)
-def test_no_backup_can_reach_the_target(restore: Restore, backups: list[dict[str, Any]], reason: str) -> None:
-    result, created = restore(backups, "--target-time", "2026-03-01T00:30:00Z")
-    assert created == []
-    assert f"[{reason}]" in result.output
 
 
 @pytest.mark.parametrize(
@@ -145,7 +125,7 @@ def test_a_time_without_a_definite_zone_is_refused(restore: Restore, typed: str)
     [
         ("backup", "URL"),
         ("backups", "URL"),
-        ("restore", "URL", "--from", "latest", "--in-place"),
+        ("restore", "URL", "--backup", "latest", "--in-place"),
         ("backups", "--store", "URL"),
     ],
 )

@@ -61,9 +61,12 @@ def test_all_obstacles_in_the_spec_are_listed():
         ({"image": "own"}, None, False, 1),
         ({"image": "own"}, None, True, 0),
         ({"image": "own"}, "citus", False, 0),
+        ({"version": "18"}, None, False, 1),
+        ({"version": "18"}, None, True, 0),
+        ({"version": "18"}, "citus", False, 0),
     ],
 )
-def test_only_an_inherited_image_without_citus_is_an_obstacle(spec, image, has_citus, obstacles):
+def test_an_image_that_cannot_have_citus_is_an_obstacle(spec, image, has_citus, obstacles):
     topology = Topology(engine="citus", database="app", owner="app", members=(), unlisted_tables="coordinator")
     survey = Survey(topology=topology, version="17", size_bytes=0, locale={}, has_citus=has_citus)
     options = PlanOptions(mode="sharded", image=image, allow_triggers=True)

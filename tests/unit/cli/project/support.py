@@ -10,6 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.main import build_app
+from matriarch.cli.settings.project import Project
 from tests.sqlite.support import NOTES, execute
 
 KEY = "5f" * 16 + "0123456789abcdef" * 2
@@ -35,6 +36,11 @@ def run(*arguments, code=0, **environment):
     result = CliRunner().invoke(build_app(), arguments, env=environment, catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result
+
+
+def in_home(name):
+    """The path of `backup.key` or `backups` for the project in the working directory."""
+    return Project.find().home.path / name
 
 
 def json_output(*arguments, **options):

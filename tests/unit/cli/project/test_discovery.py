@@ -147,9 +147,9 @@ def test_later_commands_find_the_file_behind_a_placeholder():
     assert len(json_output("backups")["backups"]) == 2
 
 
-def test_a_tool_gets_the_rest_of_env_but_no_address_or_secret_of_backups():
-    unsafe = "LEGACY_URL=postgresql://db/legacy\nPGPASSWORD=a\nBACKUP_S3_SECRET_KEY=b\nMODE=a\n"
-    write({".env": f"{PIECES}DB_TYPE=postgres\nFEATURE=on\n{unsafe}", ".env.local": "MODE=b", "alembic.ini": ""})
+def test_a_tool_gets_the_rest_of_env_but_no_setting_of_libpq_or_of_backups():
+    unsafe = "PGPASSWORD=a\nBACKUP_S3_SECRET_KEY=b\nMODE=a\n"
+    write({".env": f"DB_TYPE=postgres\nFEATURE=on\n{unsafe}", ".env.local": "MODE=b", "alembic.ini": ""})
     command = choose_command(SHOP, None, None, (), Timeouts())
     assert command.settings.passed_on == {"DB_TYPE": "postgres", "FEATURE": "on"}
 

@@ -19,18 +19,18 @@ from matriarch.cli.settings.sources.django import django_url
 from matriarch.cli.terminal import Exit
 from matriarch.sql.url import parse_url
 from tests.sqlite.support import NOTES, execute, query
-from tests.unit.cli.project.support import URL, json_output, run
+from tests.unit.cli.project.support import URL, in_home, json_output, run
 
 
 def test_after_init_the_commands_need_no_options(database, monkeypatch):
     Path(".gitignore").write_text(".env\ndev.db")
     run("init")
-    saved = {path: path.read_bytes() for path in map(Path, ("matriarch.env", ".gitignore", ".matriarch/backup.key"))}
+    saved = {path: path.read_bytes() for path in map(Path, ("matriarch.env", ".gitignore", in_home("backup.key")))}
     run("init")
     run("init", "--store", "other", code=2)
     run("init", "--url", "file:other.db", code=2)
     assert {path: path.read_bytes() for path in saved} == saved
-    assert Path(".matriarch/backup.key").stat().st_mode & 0o777 == 0o600
+    assert in_home("backup.key").stat().st_mode & 0o777 == 0o600
 
     monkeypatch.chdir("prisma")
     assert str(database) in run("backup").stderr
@@ -58,7 +58,7 @@ def test_git_ignores_the_key_the_backups_and_a_replaced_database():
 
 def test_a_clone_gets_a_key_unless_the_store_needs_the_old_one():
     run("init", "--store", "my backups", "--yes")
-    shutil.rmtree(".matriarch")
+    in_home("backup.key").unlink()
     assert "[KeyMissing]" in run("init", code=2).stderr
     shutil.rmtree("my backups")
     run("init")
@@ -67,9 +67,9 @@ def test_a_clone_gets_a_key_unless_the_store_needs_the_old_one():
 
 @pytest.mark.parametrize("schema", [None, NOTES + "; DELETE FROM note"], ids=["missing", "empty"])
 def test_init_puts_no_backup_in_front_of_earlier_ones(database, schema):
-    Path(".env").write_text(f"{URL}BACKUP_STORE=.matriarch/backups,shared")
+    Path(".env").write_text(f"{URL}BACKUP_STORE=own,shared")
     run("init")
-    shutil.rmtree(".matriarch/backups")
+    shutil.rmtree("own")
     database.unlink()
     if schema:
         execute(database, schema)

@@ -48,10 +48,9 @@ def test_a_complete_command_line_keeps_its_meaning_beside_any_env_file(content, 
 
 
 @pytest.mark.parametrize("name", [".env", "matriarch.env"])
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_from_windows(name, encoding):
+def test_a_file_from_windows(name):
     text = "# Über\r\nexport DATABASE_URL = 'file:/data/é.db' # local\r\nBACKUP_STORE=/a, /b \r\n"
-    Path(name).write_bytes(text.encode(encoding))
+    Path(name).write_bytes(text.encode("utf-8-sig"))
     settings = read_settings(ServeOptions())
     assert (settings.url, *map(address, settings.stores)) == ("file:/data/é.db", "/a", "/b")
 

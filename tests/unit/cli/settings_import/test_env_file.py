@@ -18,12 +18,18 @@ def parse(content: bytes) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("ending", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_the_samples(encoding: str, ending: str) -> None:
     found = parse(SAMPLE.replace("\n", ending).encode(encoding))
     assert len(found) == 21
     assert (found["BACKUP_SCHEDULE"], found["BACKUP_GCS_PROJECT_ID"]) == ("0 2 * * *", "your-project")
     assert [node["priority"] for node in json.loads(found["REPLICATION_NODES"])] == [1, 2]
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "cp1252"])
+def test_another_encoding_is_refused_with_the_name_of_the_file(encoding: str) -> None:
+    with pytest.raises(Refused, match=r"^\.env .*UTF-8"):
+        parse("BACKUP_STORE=/café\n".encode(encoding))
 
 
 @pytest.mark.parametrize(
@@ -53,11 +59,11 @@ def test_values(text: str, value: str) -> None:
 
 @pytest.mark.parametrize(
     "line",
-    [b'BACKUP_X="s3cret', b"BACKUP_X s3cret", b"BACKUP_X=${s3cret}", b"BACKUP_X=$(cat s3cret)", b"BACKUP_X=s3cret\xe9"],
+    [b'BACKUP_X="s3cret', b"BACKUP_X s3cret", b"BACKUP_X=${s3cret}", b"BACKUP_X=$(cat s3cret)"],
 )
 def test_an_error_names_the_line_but_not_the_value(line: bytes) -> None:
     with pytest.raises(Refused, match="line 3: BACKUP_X") as error:
-        parse(b"A='caf\xe9\n'\n" + line)
+        parse(b"A='cafe\n'\n" + line)
     assert "s3cret" not in str(error.value)
 
 

@@ -87,6 +87,8 @@ PAGES = {"method": "pages", "store": "s3"}
 )
 def test_sqlite_ships_pages_to_the_bucket_unless_it_already_ships(variables, own, shipping, rpo):
     result = imported(variables, {"engine": "sqlite", "backup": {"shipping": own} if own else {}})
-    assert (result.backup.spec.get("shipping"), "walArchive" in result.backup.spec) == (shipping, False)
+    assert result.backup.spec.get("shipping") == shipping
+    is_off = "BACKUP_CONTINUOUS" in variables and not own
+    assert result.backup.spec.get("walArchive") == ({"enabled": False} if is_off else None)
     assert not any("method" in schedule["spec"] for schedule in result.backup.schedules)
     assert rpo in result.rpo

@@ -201,7 +201,7 @@ def test_replication_that_is_off_or_unsupported() -> None:
             "Master_Master",
             {"mode": "multi-primary", "multiPrimary": {"writers": 3, "conflictResolution": "last-write-wins"}},
         ),
-        ("cluster", {"mode": "sharded", "sharded": {"shards": 3}}),
+        ("cluster", {"mode": "sharded", "sharded": {"engine": "fdw", "shards": 3}}),
     ],
 )
 def test_every_master_becomes_a_writer_or_a_shard(mode, expected) -> None:

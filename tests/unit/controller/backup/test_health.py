@@ -20,7 +20,17 @@ from matriarch.controller.schedule.reconcile import reconcile_schedule
 from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest
-from tests.unit.support.backups_namespace import NOW, OFTEN, SYSTEM, Namespace, backup, cluster, make_resource, schedule
+from tests.unit.support.backups_namespace import (
+    NOW,
+    OFTEN,
+    SYSTEM,
+    Namespace,
+    backup,
+    cluster,
+    key_secret,
+    make_resource,
+    schedule,
+)
 
 
 @pytest.mark.parametrize(
@@ -77,7 +87,7 @@ async def test_a_schedule_that_can_make_no_backup_raises_an_alert(
 ) -> None:
     monkeypatch.setattr(METRICS, "clusters", {})
     hourly = make_resource("BackupSchedule", "hourly", {"cluster": "orders", "cron": "0 * * * *"})
-    namespace = Namespace(cluster(), schedule(**wrong), *others, *([hourly] if others else []))
+    namespace = Namespace(cluster(), key_secret(), schedule(**wrong), *others, *([hourly] if others else []))
     key = Key("ClusterBackups", "prod", "orders")
     await reconcile_cluster_backups(key, namespace.env())
     conditions = namespace.found["DatabaseCluster", "orders"]["status"]["conditions"]

@@ -23,7 +23,7 @@ BACKED_UP = {"backup": {"coveredUntil": BACKUP}}
     ],
 )
 def test_later_of_backup_and_continuous_changes_counts(status, continuous, expected):
-    assert recovery_point.of_sqlite(status, continuous) == expected
+    assert recovery_point.of_cluster(status, continuous) == expected
     assert recovery_point.of_shards({**status, "restorePoints": {"coveredUntil": continuous}}) == expected
 
 

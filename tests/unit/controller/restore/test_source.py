@@ -15,10 +15,10 @@ from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.controller.backup.job import SCHEDULE_LABEL
 from matriarch.controller.restore.source import RestoreSourceState, source_of, wait_for_retention
 from matriarch.controller.restore.status import restore_status
 from matriarch.controller.schedule.drill_job import PHYSICAL_SPACE_FACTOR, WAL_HEADROOM_BYTES, drill_volume
+from matriarch.decide.backup.record import SCHEDULE_LABEL
 from matriarch.decide.restore.facts import Mode, RestoreStep
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs.result import Result
@@ -76,7 +76,7 @@ async def test_schedule_selects_backups_of_its_current_cluster(
             return {"spec": {"cluster": schedule}}
         return backups.get(name) if kind == "Backup" else None
 
-    async def listed(*_: Any) -> list[dict[str, Any]]:
+    async def listed(*_: Any, **__: Any) -> list[dict[str, Any]]:
         return list(backups.values())
 
     spec = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}}
@@ -93,7 +93,7 @@ async def test_missing_schedule_is_reported() -> None:
     async def get(*_: str) -> None:
         return None
 
-    async def listed(*_: Any) -> list[dict[str, Any]]:
+    async def listed(*_: Any, **__: Any) -> list[dict[str, Any]]:
         return []
 
     spec = {"source": {"schedule": {"name": "nihgtly"}}, "target": {"cluster": "again"}}
@@ -131,7 +131,7 @@ async def test_backup_of_replaced_data_is_refused_for_ambiguous_targets(
         found = {"Backup": resource, "BackupSchedule": {"spec": {"cluster": "orders"}}, "DatabaseCluster": cluster}
         return found[kind] if kind != "DatabaseCluster" or system is not None else None
 
-    async def listed(*_: Any) -> list[dict[str, Any]]:
+    async def listed(*_: Any, **__: Any) -> list[dict[str, Any]]:
         return [resource]
 
     requested = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "again"}, "recoveryTarget": target}
@@ -164,7 +164,7 @@ async def test_restore_waits_while_retention_may_delete_its_backup(
             return {"status": {"ready": 1}}
         return {"spec": {"cluster": "orders"}, "status": {"retention": retention} if retention else {}}
 
-    async def listed(*_: Any) -> list[dict[str, Any]]:
+    async def listed(*_: Any, **__: Any) -> list[dict[str, Any]]:
         return backups
 
     env: Any = SimpleNamespace(kube=SimpleNamespace(get=get, list=listed))

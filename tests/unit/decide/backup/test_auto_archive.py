@@ -262,29 +262,16 @@ def test_refused_archive_keeps_no_wal_until_the_spec_changes():
 
 
 REFUSAL = str(no_conditional_writes("s3://backups"))
-REFUSAL_OF_0_6 = (
-    "s3://backups does not support conditional writes (If-None-Match), so it can hold backups but no WAL archive: "
-    "a former primary could overwrite its successor's WAL. Set walArchive.store to another store."
-)
 
 
-@pytest.mark.parametrize(
-    ("setting", "refusal", "is_rolling", "gives_up"),
-    [
-        pytest.param("required", REFUSAL, False, True, id="no opt-in"),
-        pytest.param("required", REFUSAL_OF_0_6, True, True, id="no opt-in, older image"),
-        pytest.param("optional", REFUSAL, False, False, id="the opt-in has not reached the agent"),
-        pytest.param("optional", REFUSAL_OF_0_6, True, False, id="the older image is being replaced"),
-        pytest.param("optional", REFUSAL_OF_0_6, False, True, id="the older image stays"),
-    ],
-)
-async def test_refusal_is_final_unless_the_opt_in_will_take_effect(setting, refusal, is_rolling, gives_up):
+@pytest.mark.parametrize(("setting", "gives_up"), [("required", True), ("optional", False)])
+async def test_refusal_is_final_unless_the_opt_in_will_take_effect(setting, gives_up):
     document = cluster(None, 0, asked={"conditionalWrites": setting}).model_dump(by_alias=True, exclude_none=True)
     condition = {"type": "ArchivingWal", "status": "False", "reason": "StoreOverwrites", "message": ""}
     document["status"] = {
         "conditions": [condition | {"lastTransitionTime": "2026-03-01T12:00:00Z"}],
-        "walArchive": {"message": refusal},
-        "rollout": {"currentGeneration": 0 if is_rolling else 1},
+        "walArchive": {"message": REFUSAL},
+        "rollout": {"currentGeneration": 1},
     }
     refused = DatabaseCluster.model_validate(document)
     env = SimpleNamespace(now=lambda: NOW, kube=SimpleNamespace(get=AsyncMock(return_value=None)))
@@ -293,4 +280,3 @@ async def test_refusal_is_final_unless_the_opt_in_will_take_effect(setting, refu
     assert (status is not None) == gives_up
     if gives_up:
         assert "conditionalWrites: optional" in status["message"]
-        assert ("image" in status["message"]) == (refusal == REFUSAL_OF_0_6)

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.decide.backup.encryption import StoreKey, encryption_conditions
+from matriarch.decide.health.assessment import find_problems
 
 GENERATED = "orders-backup-key"
 ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
@@ -27,24 +28,17 @@ ALL_PLAIN = (StoreKey("a", None), StoreKey("b", None))
     ],
 )
 def test_condition_names_the_secret_of_each_store(keys: tuple[StoreKey, ...], status: str, prefix: str) -> None:
-    (found,) = encryption_conditions(keys, made=GENERATED, saved=False)
+    (found,) = encryption_conditions(keys)
     assert (found.type, found.status) == ("BackupsEncrypted", status)
     assert found.message.startswith(prefix)
 
 
-def test_generated_key_must_be_saved_whichever_store_uses_it() -> None:
-    keys = (StoreKey("near", "mine"), StoreKey("far", GENERATED))
-    assert [(c.type, c.status) for c in encryption_conditions(keys, made=GENERATED, saved=True)][1:] == [
-        ("BackupKeySaved", "True")
-    ]
-    condition = encryption_conditions(keys, made=GENERATED, saved=False)[1]
-    assert (condition.type, condition.status) == ("BackupKeySaved", "False")
-    assert condition.message.startswith(
-        f"Backups in store far can be decrypted only with the key in Secret {GENERATED},"
-    )
-    assert encryption_conditions(keys[1:], made=GENERATED, saved=False)[1].message.startswith(
-        "Backups can be decrypted only with"
-    )
+@pytest.mark.parametrize(
+    ("saved", "is_bucket", "severities"), [(False, True, ["critical"]), (False, False, ["info"]), (True, True, [])]
+)
+def test_unsaved_key_is_critical_only_for_a_bucket(saved: bool, is_bucket: bool, severities: list[str]) -> None:
+    keys = (StoreKey("near", "mine"), StoreKey("far", GENERATED, is_bucket=is_bucket, saved=saved))
+    assert [problem.severity for problem in find_problems(encryption_conditions(keys))] == severities
 
 
 secrets = st.sampled_from([None, "mine", GENERATED])
@@ -52,8 +46,11 @@ secrets = st.sampled_from([None, "mine", GENERATED])
 
 @given(st.lists(secrets, max_size=8), st.booleans())
 def test_unencrypted_store_is_never_masked_by_encrypted_ones(store_secrets: list[str | None], saved: bool) -> None:
-    keys = [StoreKey(f"s{i}", secret) for i, secret in enumerate(store_secrets)]
-    found = {c.type: c.status for c in encryption_conditions(keys, made=GENERATED, saved=saved)}
+    keys = [
+        StoreKey(f"s{i}", secret, saved=saved if secret == GENERATED else None)
+        for i, secret in enumerate(store_secrets)
+    ]
+    found = {c.type: c.status for c in encryption_conditions(keys)}
     all_encrypted = None not in store_secrets
     assert found.get("BackupsEncrypted") == (str(all_encrypted) if keys else None)
     assert found.get("BackupKeySaved") == (str(saved) if GENERATED in store_secrets else None)

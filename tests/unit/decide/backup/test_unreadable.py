@@ -3,15 +3,17 @@
 import pytest
 
 from matriarch.decide.backup.outcome import UNRESTORABLE
+from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.backup.unreadable import MARK, backup_to_repeat, find_unopened
 
 
 def backup(hour, *, key="a", method="logical", mark=None):
-    return {
+    resource = {
         "metadata": {"name": str(hour), "annotations": {UNRESTORABLE: mark} if mark else {}},
         "spec": {"method": method},
         "status": {"phase": "Complete", "keyId": key, "finishedAt": f"2026-03-01T{hour:02}:00:00Z"},
     }
+    return BackupRecord.parse(resource)
 
 
 @pytest.mark.parametrize(

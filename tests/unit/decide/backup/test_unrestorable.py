@@ -1,21 +1,25 @@
 """Which failures count against a backup, and what follows for incremental backups."""
 
+import json
+
 import pytest
 
-from matriarch.decide.backup.failed_checks import NO_EVIDENCE
-from matriarch.decide.backup.outcome import UNRESTORABLE, backup_outcome, blames_backup, needs_full_backup
+from matriarch.decide.backup.outcome import UNRESTORABLE, backup_outcome
+from matriarch.decide.backup.record import needs_full_backup, parse_backups
 from matriarch.decide.waits import WaitState, await_backup
+from matriarch.jobs.result import Result
 
 
 def physical(name, parent=None, *, failed=False, store="main"):
     status = {
         "phase": "Complete",
         "id": name,
-        "finishedAt": name,
+        "finishedAt": f"2026-03-01T0{name}:00:00Z",
         "store": {"name": store},
         "physical": {"parent": parent},
     }
-    return {"metadata": {"annotations": {UNRESTORABLE: "A drill failed."} if failed else {}}, "status": status}
+    metadata = {"name": name, "annotations": {UNRESTORABLE: "A drill failed."} if failed else {}}
+    return {"metadata": metadata, "spec": {"method": "physical"}, "status": status}
 
 
 @pytest.mark.parametrize(
@@ -26,13 +30,17 @@ def physical(name, parent=None, *, failed=False, store="main"):
         ("RestoreFailed", "could not extend file: No space left on device", False),
         ("RestoreFailed", "The target lacks an extension of the source. The backup is intact.", False),
         ("RestoreFailed", "FATAL:  database locale is incompatible with operating system", False),
-        ("VerificationFailed", f"pg_amcheck failed. {NO_EVIDENCE}", False),
+        ("VerificationFailed", "pg_amcheck failed. This does not show that the backup is damaged.", False),
+        ("RestoreFailed", "The dump ends in the middle of a table's rows.", True),
+        ("ObjectCorrupt", "Its SHA-256 does not match.", True),
+        ("ObjectCorrupt", "decode page: input/output error", False),
         ("StoreUnavailable", "", False),
         ("QueryFailed", "", False),
     ],
 )
-def test_only_faults_of_the_backup_count(reason, message, expected):
-    assert blames_backup(reason, message) is expected
+def test_a_result_of_0_7_counts_only_faults_of_the_backup(reason, message, expected):
+    result = Result.from_json(json.dumps({"ok": False, "task": "drill", "reason": reason, "message": message}))
+    assert result.shows_bad_backup() is expected
 
 
 @pytest.mark.parametrize(
@@ -46,7 +54,7 @@ def test_only_faults_of_the_backup_count(reason, message, expected):
     ],
 )
 def test_no_increment_builds_on_an_unrestorable_backup(backups, expected):
-    assert needs_full_backup(backups, "main") is expected
+    assert needs_full_backup(parse_backups(backups), "main") is expected
 
 
 def test_deploy_does_not_accept_an_unrestorable_backup():

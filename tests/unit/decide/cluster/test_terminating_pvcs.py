@@ -193,28 +193,6 @@ def test_switchover_target_has_an_intact_pvc() -> None:
     assert [a.to for a in cluster.log if isinstance(a, BeginSwitchover)] == ["orders-2"]
 
 
-@pytest.mark.parametrize("outdated", [True, False])
-def test_leaving_primary_in_mode_alone_gets_time_to_regain_voters(outdated: bool) -> None:
-    """Older agents switched to mode alone as soon as the spec asked for one instance."""
-    cluster = ready(2)
-    cluster.hand_over("orders-2")
-    cluster.settle()
-    scale(cluster, 1)
-    assert cluster.lease is not None
-    cluster.lease = set_voters(cluster.lease, "alone", (), 0)
-    cluster.image = "v2" if outdated else cluster.image
-    assert cluster.pods["orders-1"].ready
-    cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready_changed=cluster.now)
-    assert deleted_pods(decide(cluster.facts(), cluster.now + timedelta(minutes=1)).actions) == []
-    assert deleted_pods(decide(cluster.facts(), cluster.now + timedelta(minutes=3)).actions) == (
-        ["orders-2"] if outdated else []
-    )
-    cluster.pods["orders-1"] = replace(cluster.pods["orders-1"], ready_changed=None)
-    assert deleted_pods(decide(cluster.facts(), cluster.now + timedelta(minutes=3)).actions) == [], (
-        "it may have served for a second"
-    )
-
-
 def test_primary_switches_over_before_its_pod_is_deleted() -> None:
     cluster = ready(3, "orders-1")
     assert cluster.settle().verdict.readiness is Readiness.READY

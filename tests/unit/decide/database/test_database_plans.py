@@ -120,6 +120,7 @@ def test_a_policy_that_the_operator_did_not_create_is_dropped(policies, switch):
         ({}, True, []),
         ({"name": "app"}, True, []),
         ({"name": "app"}, False, ["DatabaseMissing"]),
+        ({"existed_unmarked": True}, False, ["DatabaseMissing"]),
         ({"owner": "app"}, True, ["database shop"]),
         ({"owner": "missing"}, True, ["MissingRole"]),
         ({"owner": "admin"}, True, ["OwnerIsSuperuser"]),

@@ -3,10 +3,11 @@
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
+import msgspec
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.common.jsonclass import decode, encode
+from matriarch.common.records import without_defaults
 from matriarch.decide.epoch_units import Unit
 from matriarch.decide.maintenance.cleanup import Cleanup, parse_cleanup
 from matriarch.decide.maintenance.expiry import RowState, classify, plan_expiry
@@ -19,7 +20,7 @@ def test_a_rule_with_every_part():
     assert rule == Cleanup(
         schema="app", table="Log", column="createdAt", older_than_days=90, unit=Unit.SECONDS, time_zone="Etc/GMT+5"
     )
-    assert decode(Cleanup, encode(rule)) == rule
+    assert msgspec.convert(msgspec.to_builtins(rule), Cleanup) == rule
 
 
 @pytest.mark.parametrize("ending", [":unit=weeks", ":zone=Berlin", ":zone=/etc", ":zone=UTC:zone=UTC", ":UTC", ":-1"])
@@ -28,12 +29,12 @@ def test_a_bad_option_is_refused(ending):
         parse_cleanup(f"t.expires{ending}")
 
 
-def test_an_age_of_zero_differs_from_none_without_a_key_that_an_older_image_rejects():
-    without_age = {"table": "log", "column": "at", "schema": None, "database": None, "task": "cleanup"}
-    assert encode(parse_cleanup("log.at")) == without_age
-    assert encode(parse_cleanup("log.at:0")) == {**without_age, "older_than_days": 0}
-    assert decode(Cleanup, without_age).lacks_age
-    assert not decode(Cleanup, {**without_age, "older_than_days": 0}).lacks_age
+def test_an_age_of_zero_differs_from_none():
+    without_age = {"table": "log", "column": "at"}
+    assert without_defaults(parse_cleanup("log.at")) == without_age
+    assert without_defaults(parse_cleanup("log.at:0")) == {**without_age, "older_than_days": 0}
+    assert msgspec.convert(without_age, Cleanup).lacks_age
+    assert not msgspec.convert({**without_age, "older_than_days": 0}, Cleanup).lacks_age
 
 
 def test_only_names_that_mean_expiry_or_deletion_need_no_age():

@@ -4,9 +4,9 @@ import json
 from dataclasses import replace
 from datetime import UTC, datetime
 
+import msgspec
 import pytest
 
-from matriarch.common.documents import from_document, to_document
 from matriarch.decide.maintenance.cluster_checks import check_cluster, drill_result, plan_drills
 from matriarch.decide.maintenance.report import MAX_BYTES, RunReport, TaskResult, build_report, format_report
 from matriarch.decide.maintenance.reviews import DAY, REVIEWS, Insights, review
@@ -48,13 +48,13 @@ def test_every_review_task_has_a_check():
 def test_the_worst_part_of_a_task_decides(part, expected):
     merged = report(part, TaskResult("health"))
     assert (merged.result, len(merged.tasks)) == (expected, 1)
-    assert from_document(RunReport, json.loads(json.dumps(to_document(merged)))) == merged
+    assert msgspec.json.decode(json.dumps(msgspec.to_builtins(merged)), type=RunReport) == merged
 
 
 def test_a_report_is_bounded_and_keeps_the_worst_findings_without_query_text():
     many = (*(finding(subject=f"{n}{'😀' * 900}", query="secret") for n in range(300)), finding("critical"))
     large = report(*(TaskResult(name, lines=("\x1b\n" * 900,) * 300, findings=many) for name in TASKS))
-    text = json.dumps(to_document(large.tasks))
+    text = json.dumps(msgspec.to_builtins(large.tasks))
     assert len(text) <= MAX_BYTES
     assert all(task.findings[0].severity == "critical" for task in large.tasks)
     assert "secret" not in text

@@ -13,7 +13,9 @@ LATER = START + timedelta(hours=1)
 STOPPED = Workload(kind="Deployment", name="shop", replicas=0, there=0, stopped_by="u")
 SCALED_UP = (replace(STOPPED, replicas=1),)
 RUN = Run(number=1, revision="a", started_at=START, step_started_at=START, selector={"app": "shop"}, may_restore=True)
-FACTS = MigrationFacts(now=START, uid="u", revision="a", restores=True, selector=RUN.selector, workloads=(STOPPED,))
+FACTS = MigrationFacts(
+    now=START, uid="u", revision="a", rehearse=False, restores=True, selector=RUN.selector, workloads=(STOPPED,)
+)
 ACTIVE, SUCCEEDED, FAILED = (
     JobFacts(name="j", state=state) for state in (JobState.ACTIVE, JobState.SUCCEEDED, JobState.FAILED)
 )

@@ -16,7 +16,7 @@ from tests.unit.support.backups_namespace import make_resource
 
 INCREMENT = BackupOutcome(name="b", phase=Phase.COMPLETE, started_at=START, is_physical=True, is_incremental=True)
 FAILED = replace(INCREMENT, phase=Phase.FAILED)
-REHEARSED = {"rehearses": True, "job": SUCCEEDED, "result": Result(ok=True, reason="Completed", message="")}
+REHEARSED = {"rehearse": True, "job": SUCCEEDED, "result": Result(ok=True, reason="Completed", message="")}
 
 
 def decide_before_stop(step, taken, backup=INCREMENT, **facts):
@@ -30,9 +30,9 @@ def decide_before_stop(step, taken, backup=INCREMENT, **facts):
         ("BaseBackup", 1, {}, ("StopApplication", 1)),
         ("BaseBackup", 1, {"backup": replace(INCREMENT, is_incremental=False)}, ("CatchUp", 2)),
         ("BaseBackup", 1, {"now": LATER}, ("CatchUp", 2)),
-        ("BaseBackup", 1, {"rehearses": True}, ("Rehearse", 1)),
+        ("BaseBackup", 1, {"rehearse": True}, ("Rehearse", 1)),
         ("Rehearse", 1, {"now": LATER, **REHEARSED}, ("CatchUp", 2)),
-        ("CatchUp", 2, {"rehearses": True}, ("StopApplication", 2)),
+        ("CatchUp", 2, {"rehearse": True}, ("StopApplication", 2)),
         ("CatchUp", 2, {"now": LATER}, ("CatchUp", 3)),
         ("CatchUp", MAX_EARLY_BACKUPS, {"now": LATER}, ("StopApplication", MAX_EARLY_BACKUPS)),
         ("CatchUp", 2, {"operations": (Operation(ROLLOUT, "orders"),)}, ("CatchUp", 2)),
@@ -59,7 +59,7 @@ def test_an_early_failure_never_stops_the_application(step, facts, reason):
 
 @pytest.mark.parametrize(("backup", "following"), [(INCREMENT, "Deploy"), (FAILED, "StartApplication")])
 def test_no_long_work_follows_the_stop(backup, following):
-    plan = decide(MigrationStep.BACKUP, replace(RUN, early_backups=2), physical=True, rehearses=True, backup=backup)
+    plan = decide(MigrationStep.BACKUP, replace(RUN, early_backups=2), physical=True, rehearse=True, backup=backup)
     assert plan.run.step == following
 
 

@@ -29,14 +29,16 @@ class Model:
     pending: int = 2
     backup: Phase = Phase.COMPLETE
     restore: Phase = Phase.COMPLETE
+    harmless: bool = True
     replicas: int = 2
     stopped: bool = False
     created: set = field(default_factory=set)
     log: list = field(default_factory=list)
 
     @classmethod
-    def of(cls, outcomes=None, *, pending=2, backup=Phase.COMPLETE, restore=Phase.COMPLETE, **spec):
-        return cls(MigrationFacts(now=START, uid="u", revision="a", **spec), outcomes or {}, pending, backup, restore)
+    def of(cls, outcomes=None, *, pending=2, backup=Phase.COMPLETE, restore=Phase.COMPLETE, harmless=True, **spec):
+        facts = MigrationFacts(now=START, uid="u", revision="a", **spec)
+        return cls(facts, outcomes or {}, pending, backup, restore, harmless)
 
     def observe(self):
         facts = self.facts
@@ -50,7 +52,8 @@ class Model:
         for name, phase in (("backup", self.backup), ("restore", self.restore)):
             kind = BackupOutcome if name == "backup" else ChildFacts
             facts = replace(
-                facts, **{name: kind(name="x", phase=phase if (run.number, name) in self.created else None)}
+                facts,
+                **{name: kind(name="x", phase=phase if (run.number, name, run.is_preparing) in self.created else None)},
             )
         if (run.number, run.step) not in self.created:
             return facts
@@ -63,6 +66,7 @@ class Model:
             return replace(facts, job=job)
         result = Result(ok=outcome == "ok", reason="Boom", message="Boom.")
         pending = None if outcome == "unknown" else self.pending
+        facts = replace(facts, harmless=self.harmless and run.step is MigrationStep.CHECK)
         return replace(facts, job=job, result=result, pending=pending, untouched=outcome == "untouched")
 
     def step(self):
@@ -81,7 +85,7 @@ class Model:
             self.created.discard((run.number, run.step))
         elif plan.action in (Action.CREATE_BACKUP, Action.CREATE_RESTORE):
             name = "backup" if plan.action is Action.CREATE_BACKUP else "restore"
-            self.created.add((run.number, name))
+            self.created.add((run.number, name, run.is_preparing))
             self.log.append(name.title())
         elif plan.action is Action.STOP_APPLICATION:
             self.replicas = 0
@@ -118,12 +122,17 @@ class Model:
         (Model.of(), "Check Backup Deploy", "UpToDate"),
         (Model.of(pending=0, **RESTORING), "Check", "UpToDate"),
         (Model.of(backs_up=False), "Check Deploy", "UpToDate"),
-        (Model.of(rehearses=True, **RESTORING), "Check Stop Backup Rehearse Deploy Start", "UpToDate"),
+        (Model.of(harmless=False), "Check Backup Rehearse Deploy", "UpToDate"),
+        (Model.of(harmless=False, rehearse=False), "Check Backup Deploy", "UpToDate"),
+        (Model.of(harmless=False, backs_up=False), "Check Deploy", "UpToDate"),
+        (Model.of(harmless=False, **RESTORING), "Check Backup Rehearse Stop Backup Deploy Start", "UpToDate"),
+        (Model.of({MigrationStep.REHEARSE: "failed"}, harmless=False, **RESTORING), "Check Backup Rehearse", "Boom"),
+        (Model.of(rehearse=True, **RESTORING), "Check Backup Rehearse Stop Backup Deploy Start", "UpToDate"),
         (Model.of({MigrationStep.CHECK: "failed"}), "Check", "Boom"),
         (Model.of({MigrationStep.CHECK: "stuck"}), "Check", "PodWaiting"),
         (Model.of(backup=Phase.FAILED, **RESTORING), "Check Stop Backup Start", "BackupFailed"),
-        (Model.of({MigrationStep.REHEARSE: "failed"}, rehearses=True), "Check Backup Rehearse", "Boom"),
-        (Model.of({MigrationStep.REHEARSE: "lost"}, rehearses=True), "Check Backup Rehearse", "JobFailed"),
+        (Model.of({MigrationStep.REHEARSE: "failed"}, rehearse=True), "Check Backup Rehearse", "Boom"),
+        (Model.of({MigrationStep.REHEARSE: "lost"}, rehearse=True), "Check Backup Rehearse", "JobFailed"),
         (Model.of({MigrationStep.DEPLOY: "failed"}), "Check Backup Deploy", "Boom"),
         (Model.of({MigrationStep.DEPLOY: "failed"}, selector=SHOP), "Check Stop Backup Deploy Start", "Boom"),
         (
@@ -158,7 +167,7 @@ def test_a_failed_restore_is_not_reported_as_restored():
 
 
 def test_a_change_cancels_a_rehearsal_but_not_a_deploy():
-    model = Model.of(rehearses=True).until("Rehearse")
+    model = Model.of(rehearse=True).until("Rehearse")
     model.change(revision="b")
     model.until("Deploy").change(revision="c")
     assert model.finish() == "UpToDate"
@@ -236,12 +245,13 @@ ENDED = st.sampled_from([Phase.COMPLETE, Phase.COMPLETE, Phase.FAILED])
     changes=st.sets(st.integers(0, 30), max_size=3),
 )
 def test_every_run_ends_with_the_application_started_and_never_deploys_unprotected(outcomes, backup, restore, changes):
-    model = Model.of(outcomes, backup=backup, restore=restore, rehearses=True, **RESTORING)
+    model = Model.of(outcomes, backup=backup, restore=restore, rehearse=True, **RESTORING)
     for tick in range(31):
         if tick in changes:
             model.change(revision=str(tick))
         run = model.step().run
         assert not model.stopped or holds_application(run.step) or run.step is MigrationStep.START_APPLICATION
+        assert not (model.stopped and run.step is MigrationStep.REHEARSE)
         if run.step in (MigrationStep.DEPLOY, MigrationStep.RESTORE):
             assert model.stopped
             assert backup is Phase.COMPLETE

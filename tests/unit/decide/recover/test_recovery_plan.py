@@ -11,8 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Refused
+from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.recover.advice import for_restored_sqlite
-from matriarch.decide.recover.diagnosis import Backup, Cluster, Diagnosis, Instance, Request, Scenario
+from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Instance, Request, Scenario
 from matriarch.decide.recover.outcome import Measure, StepResult, data_loss, recovery_time, restore_loss
 from matriarch.decide.recover.plan import plan_recovery
 from matriarch.decide.recover.steps import Action, Plan
@@ -21,9 +22,10 @@ from matriarch.resources.sqlite import VOLUME_LABEL
 
 NOW = datetime(2026, 3, 1, 15, tzinfo=UTC)
 HOUR = timedelta(hours=1)
-OLD = Backup(name="old", finished=NOW - 30 * HOUR, physical=True, store="s3")
-NEW = Backup(name="new", finished=NOW - 6 * HOUR, physical=True, store="s3")
-DUMP = Backup(name="dump", finished=NOW - 2 * HOUR, physical=False, store="s3")
+OLD = BackupRecord(name="old", phase="Complete", finished_at=NOW - 30 * HOUR, is_physical=True, store="s3")
+NEW = BackupRecord(name="new", phase="Complete", finished_at=NOW - 6 * HOUR, is_physical=True, store="s3")
+DUMP = BackupRecord(name="dump", phase="Complete", finished_at=NOW - 2 * HOUR, is_physical=False, store="s3")
+FILE = replace(DUMP, file="backup.db")
 LOST = {"hardware_fault": "its volume is gone", "running": False, "ready": False}
 BLOCKED = {"available": False, "ready_reason": "PrimaryMissing"}
 
@@ -37,7 +39,7 @@ def orders(*instances: dict[str, Any], **fields: Any) -> Cluster:
 
 
 def plan(
-    scenario: str, cluster: Cluster | None, backups: tuple[Backup, ...] = (OLD, NEW, DUMP), **options: Any
+    scenario: str, cluster: Cluster | None, backups: tuple[BackupRecord, ...] = (OLD, NEW, DUMP), **options: Any
 ) -> Plan:
     used = frozenset({"orders", "taken"} if cluster else ())
     diagnosis = Diagnosis(now=NOW, cluster=cluster, backups=backups, used_names=used)
@@ -111,7 +113,7 @@ def test_steps(scenario: str, cluster: Cluster | None, options: dict[str, Any], 
     [
         *((each, orders(topology="sharded"), {}, "UnsupportedByTopology") for each in Scenario),
         ("corruption", orders(parent="all"), {}, "UnsupportedByTopology"),
-        ("ransomware", None, {"before": NOW, "backups": (replace(DUMP, sqlite=True),)}, "UnsupportedByEngine"),
+        ("ransomware", None, {"before": NOW, "backups": (FILE,)}, "UnsupportedByEngine"),
         ("site", orders(sqlite=True), {}, "UnsupportedByEngine"),
         ("ransomware", orders(sqlite=True), {"before": NOW}, "UnsupportedByEngine"),
         ("ransomware", orders(), {}, "Usage"),
@@ -141,10 +143,10 @@ def test_refusals(scenario: str, cluster: Cluster | None, options: dict[str, Any
     [
         (orders(), {}, {"backup": {"name": "new"}}, {"to": "latest"}),
         (orders(), {"backup": "old"}, {"backup": {"name": "old"}}, {"to": "latest"}),
-        (orders(), {"before": NEW.finished}, {"backup": {"name": "old"}}, {"time": "2026-03-01T08:59:59.999999Z"}),
+        (orders(), {"before": NEW.finished_at}, {"backup": {"name": "old"}}, {"time": "2026-03-01T08:59:59.999999Z"}),
         (orders(archive_store=""), {}, {"backup": {"name": "dump"}}, None),
         (orders(archive_store=""), {"before": NOW - 3 * HOUR}, {"backup": {"name": "new"}}, None),
-        (orders({}, sqlite=True), {"backups": (DUMP,)}, {"backup": {"name": "dump"}}, {"to": "latest"}),
+        (orders({}, sqlite=True), {"backups": (FILE,)}, {"backup": {"name": "dump"}}, {"to": "latest"}),
         (
             orders(system_identifier="2"),
             {"backups": (NEW, replace(DUMP, system_identifier="2"))},
@@ -228,7 +230,7 @@ def test_recovery_from_an_attack_names_the_secrets_with_old_passwords() -> None:
     ],
 )
 def test_a_sqlite_application_is_sent_to_the_volume_of_the_copy(scenario: str, cluster: Cluster | None) -> None:
-    advice = " ".join(plan(scenario, cluster, (replace(DUMP, sqlite=True),)).follow_up)
+    advice = " ".join(plan(scenario, cluster, (FILE,)).follow_up)
     assert f"claimName: {names.instances('orders-recovered', 1)[0]}" in advice
     assert f"{VOLUME_LABEL}: orders-recovered" in advice
 
@@ -236,7 +238,7 @@ def test_a_sqlite_application_is_sent_to_the_volume_of_the_copy(scenario: str, c
 @pytest.mark.parametrize("sqlite", [False, True])
 def test_the_next_release_is_sent_to_the_copy(sqlite: bool) -> None:
     cluster = orders(LOST, sqlite=sqlite, available=False)
-    advice = plan("corruption", cluster, (replace(DUMP, sqlite=sqlite),)).follow_up
+    advice = plan("corruption", cluster, (FILE if sqlite else DUMP,)).follow_up
     (line,) = (line for line in advice if "Migration" in line)
     assert "cluster: orders-recovered" in line
     assert "MaintenanceSchedule" in line

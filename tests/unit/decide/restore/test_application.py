@@ -65,10 +65,6 @@ def test_restore_waits_until_every_responding_instance_refuses_clients(mode: Mod
     for access in (ALL_CLOSED, {"orders-2": CLOSED}, {"orders-1": REQUESTED, "orders-2": CLOSED}):
         plan = plan_restore(facts(mode, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, client_access=access))
         assert plan.step is RestoreStep.SAFETY, "a replica that is being cloned has no gate to close"
-    old = plan_restore(
-        facts(mode, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, client_access=ALL_CLOSED, unaware=("orders-3",))
-    )
-    assert (old.step, old.verdict.reason) == (RestoreStep.CLOSE, "AgentsNotReady")
 
 
 def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
@@ -85,10 +81,6 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
         (
             facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, client_access=ALL_OPEN, step_started=LATE),
             "DoorDoesNotClose",
-        ),
-        (
-            facts(Mode.REPLACE, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, unaware=("orders-1",), step_started=LATE),
-            "AgentsNotReady",
         ),
         (
             facts(Mode.IN_PLACE, RestoreStep.CLOSE, hold=RUNS_OLD_DATA, target=replace(TARGET, uid="t2")),
@@ -120,7 +112,6 @@ def test_closed_gate_is_not_awaited_without_a_safety_backup() -> None:
             ),
             "PodWaiting",
         ),
-        (facts(Mode.IN_PLACE, created=LATE - timedelta(hours=3), unaware=("orders-1",)), "AgentsNotReady"),
         (facts(Mode.IN_PLACE, created=LATE - timedelta(hours=3), selects="app=shop"), "MissingApplication"),
     ],
 )

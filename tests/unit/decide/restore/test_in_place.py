@@ -55,10 +55,10 @@ def test_the_steps_of_a_recovery_in_place() -> None:
     assert plan_at(RestoreStep.STOP, hold=RUNS_OLD_DATA, room=None, size=10).suspend, (
         "unknown free space does not block the restore"
     )
-    old_agent = plan_at(RestoreStep.STOP, hold=RUNS_OLD_DATA, unaware=("orders-3",))
-    assert old_agent.step == RestoreStep.STOP
-    assert old_agent.verdict.reason == "AgentsNotReady"
-    assert not has_actions(old_agent)
+    silent_agent = plan_at(RestoreStep.STOP, hold=RUNS_OLD_DATA, silent=("orders-3",))
+    assert silent_agent.step == RestoreStep.STOP
+    assert silent_agent.verdict.reason == "AgentsNotReady"
+    assert not has_actions(silent_agent)
     lost_hold = replace(DATA_COMMITTED, restore="r0", lost=True, instance="orders-3", volume=True)
     assert plan_at(RestoreStep.STOP, hold=lost_hold, skip_safety=True).suspend, (
         "another Restore's data was lost with its volume"
@@ -190,7 +190,7 @@ def test_suspect_safety_backup_is_reported_but_does_not_stop_the_restore() -> No
             id="unavailable node",
         ),
         pytest.param(
-            facts(Mode.REPLACE, RestoreStep.STOP, hold=RUNS_OLD_DATA, unaware=("orders-3",), step_started=NOW - HOUR),
+            facts(Mode.REPLACE, RestoreStep.STOP, hold=RUNS_OLD_DATA, silent=("orders-3",), step_started=NOW - HOUR),
             "AgentsNotReady",
             id="an agent of an older version",
         ),

@@ -157,7 +157,14 @@ def test_the_steps_of_a_restore_into_a_new_cluster() -> None:
 
     # A second Job loads the data.
     assert plan_restore(facts(step=RestoreStep.RESTORE)).make_job is RestoreStep.RESTORE
-    finished = plan_restore(facts(step=RestoreStep.RESTORE, work=step_job(JobState.SUCCEEDED, result=OK)))
+    loaded = plan_restore(facts(step=RestoreStep.RESTORE, work=step_job(JobState.SUCCEEDED, result=OK)))
+    assert loaded.step is RestoreStep.OPEN
+
+    # The Restore is complete once the cluster admits clients.
+    opening = facts(step=RestoreStep.OPEN)
+    closed = replace(CREATED_TARGET, waited_for=opening.uid, still_waits=True)
+    assert not plan_restore(replace(opening, target=closed)).finished
+    finished = plan_restore(opening)
     assert (finished.phase, finished.verdict.reason, finished.finished) == (Phase.COMPLETE, "Complete", True)
 
 

@@ -15,13 +15,12 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.state import VolumeState
 from matriarch.backup.postgresql.recovery import plan as recovery_plan
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.jobs import JobState
 from matriarch.decide.restore.facts import Mode, RestoreStep
 from matriarch.decide.restore.pitr import Archive
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.decide.restore.recovery_target import COMMIT_MARGIN, SOURCE_TIMEOUT, is_settled, wait_for
-from matriarch.jobs.spec import RecoverTask, RecoveryTarget, VerifyTask, WalPoint
+from matriarch.jobs.spec import RecoveryTarget, WalPoint
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.base import Store
 from tests.unit.support.agent_fakes import FakeInstance, FakeServer
@@ -61,14 +60,6 @@ def test_no_job_is_created_before_the_source_confirms_the_target() -> None:
     assert plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY)).make_job is RestoreStep.VERIFY
     failed = step_job(JobState.FAILED, result=WRONG_KEY)
     assert plan_restore(facts(Mode.RECOVER, RestoreStep.VERIFY, unsettled=unsettled, work=failed)).finished
-
-
-def test_older_image_gets_job_without_new_field() -> None:
-    recover = RecoverTask(backup="b", restore_id="r", volume="/v", moment=TIME)
-    assert "written" not in encode(recover)
-    assert "written" not in encode(VerifyTask(moment=TIME))
-    task = VerifyTask(moment=TIME, written=WalPoint(timeline=2, lsn="0/5000000"))
-    assert decode(VerifyTask, encode(task)) == task
 
 
 @pytest.mark.parametrize("arrives", [True, False])

@@ -1,8 +1,8 @@
 """From a history to forecasts, anomalies and findings."""
 
+import msgspec
 import pytest
 
-from matriarch.common.documents import from_document, to_document
 from matriarch.insights.forecast.report import build_forecasts
 from matriarch.insights.history import DAY, HOUR, HistoryStore, Limits, Usage
 from matriarch.reports.forecast import Forecasts
@@ -51,7 +51,7 @@ def test_a_growing_volume(used, severity):
     assert disk.next_day.lower <= disk.next_day.value <= disk.next_day.upper
     assert disk.limit_seconds == pytest.approx((10 - used / GB) * DAY, abs=4 * HOUR)
     assert findings(result) == [("disk-forecast", severity)]
-    assert from_document(Forecasts, to_document(result)) == result
+    assert msgspec.convert(msgspec.to_builtins(result), Forecasts) == result
 
 
 @pytest.mark.parametrize(("age", "expected"), [(190e6, []), (1900e6, [("wraparound-forecast", "critical")])])

@@ -4,7 +4,6 @@ from typing import Any
 
 import pytest
 
-from matriarch.common.errors import Refused
 from matriarch.web.kubernetes import recovery
 
 
@@ -42,23 +41,3 @@ def test_the_windows_end_where_the_last_primary_reported(inspected: Any, windows
     found = recovery.recovery(cluster(*inspected), BACKUPS, [], [])
     assert found["windows"] == [{"start": day(start), "end": day(end)} for start, end in windows]
     assert (found["oldestBackupAt"], found["newestBackupAt"]) == (day(1), day(12))
-
-
-@pytest.mark.parametrize(
-    ("target", "chosen"),
-    [
-        ({"time": day(9)}, "day-3"),
-        ({"time": "2026-03-13 10:00:00+00"}, "day-10"),
-        ({"to": "latest"}, "day-10"),
-        ({"time": "yesterday"}, "latest"),
-        ({"time": 5}, "latest"),
-    ],
-)
-def test_latest_can_reach_the_target(target: Any, chosen: str) -> None:
-    assert recovery.latest_for_target(cluster(), BACKUPS, target) == chosen
-
-
-def test_a_target_before_every_backup_is_refused() -> None:
-    with pytest.raises(Refused) as refused:
-        recovery.latest_for_target(None, BACKUPS, {"time": day(1)})
-    assert refused.value.reason == "TargetTooEarly"

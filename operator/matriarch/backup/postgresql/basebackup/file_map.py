@@ -9,27 +9,24 @@ hold non-consecutive pages. Full backups stay at version 1, so that older releas
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Self
 
+import msgspec
 import numpy as np
 import numpy.typing as npt
 
 from matriarch.backup.postgresql.basebackup.exclude import CONTROL
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE
 from matriarch.common.errors import Corrupt
-from matriarch.common.jsonclass import LEFT_OUT, decode, members
 from matriarch.common.reasons import Reason
-from matriarch.repository.crypto.format import canonical
+from matriarch.common.records import Record
 
 VERSION = 1
 INCREMENTAL = 2
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Piece:
+class Piece(Record, kw_only=True, omit_defaults=True):
     """A part of a file. The `size` bytes at `at` in the pack's plaintext belong at `offset` in the file.
 
     With `runs`, the piece is a sequence of pages from several places in the file, the first at `offset`. `runs` holds
@@ -41,7 +38,7 @@ class Piece:
     offset: int
     size: int
     sha256: str
-    runs: str | None = field(default=None, metadata=LEFT_OUT)
+    runs: str | None = None
 
     def pages(self) -> npt.NDArray[np.int64]:
         """Return the number of each page within the file. Raises ValueError if `runs` is invalid."""
@@ -84,8 +81,7 @@ def unpack(runs: str, count: int) -> npt.NDArray[np.int64]:
     return np.repeat(begins - np.cumsum([0, *lengths[:-1]]), lengths) + np.arange(count)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class File:
+class File(Record, kw_only=True, omit_defaults=True):
     """A file and its `pieces`, sorted by offset.
 
     Within the first `inherits` bytes, data that no piece covers comes from the same file in the parent. Any other gap
@@ -98,18 +94,16 @@ class File:
     mtime: int
     mode: int
     pieces: tuple[Piece, ...]
-    inherits: int = field(default=0, metadata=LEFT_OUT)
-    sha256: str | None = field(default=None, metadata=LEFT_OUT)
+    inherits: int = 0
+    sha256: str | None = None
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Directory:
+class Directory(Record, kw_only=True):
     path: str
     mode: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Pack:
+class Pack(Record, kw_only=True):
     """A stored data object. `size` is the number of file bytes in it, before compression."""
 
     path: str
@@ -119,8 +113,7 @@ class Pack:
     size: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FileMap:
+class FileMap(Record, kw_only=True):
     version: int
     backup: str
     directories: tuple[Directory, ...]
@@ -138,14 +131,13 @@ class FileMap:
         return sum(f.size for f in self.files)
 
     def to_json(self) -> bytes:
-        # Do not build dictionaries for everything first, because there may be very many files.
-        return canonical(self, default=members)
+        return msgspec.json.encode(self, order="sorted")
 
     @classmethod
     def from_json(cls, text: bytes, *, backup: str) -> Self:
         """Parse and validate a map. Raises Corrupt (ManifestCorrupt) if it is invalid."""
         try:
-            file_map = decode(cls, json.loads(text))
+            file_map = msgspec.json.decode(text, type=cls)
             file_map.check(backup)
         except ValueError as error:
             raise Corrupt(

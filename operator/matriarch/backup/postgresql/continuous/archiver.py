@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from matriarch.backup.continuous import ContinuousState, Failure, tablespace_refusal
-from matriarch.backup.postgresql.continuous.base_backups import apply_retention, take_base_backup
+from matriarch.backup.postgresql.continuous.base_backups import take_base_backup
 from matriarch.backup.postgresql.continuous.copier import Segment, SegmentCopier, copy_open_commits
 from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
 from matriarch.backup.postgresql.continuous.live_wal import LiveWal, open_live_wal
@@ -59,7 +59,8 @@ class ArchiveRequest:
     store: StoreSpec
     keys: tuple[Kek, ...] = field(repr=False)  # empty for an unencrypted archive
     interval: float
-    retention_days: int
+    apply_retention: Callable[[ArchiveFolder, StopFlag], str]
+    """Expires base backups and WAL, and returns a sentence if it deleted any. Blocks."""
     find_folder: Callable[[int], Awaitable[StoreSpec]]
     """Returns the store's generation for a system identifier."""
     on_event: Callable[[str, str], None]
@@ -449,7 +450,7 @@ class _Connection:
         request = self._request
         self._progress.retention_at = time.monotonic()
         try:
-            deleted = await in_thread(lambda: apply_retention(self._folder, request.retention_days, self._stop))
+            deleted = await in_thread(lambda: request.apply_retention(self._folder, self._stop))
         except MatriarchError as error:
             request.on_warning("RetentionFailed", str(error))
             return

@@ -89,6 +89,7 @@ async def amcheck_recovered(temporary: TemporaryServer, how: Amcheck, stop: Stop
             "source seems to sort text as this machine does, so check them there, and run REINDEX. The tables are "
             f"intact. {NO_EVIDENCE}",
             reason=Reason.VERIFICATION_FAILED,
+            blame="machine",
         )
     return [sort_order_warning(rebuilt)]
 

@@ -15,8 +15,8 @@ from matriarch.decide.public_errors import NO_FOREIGN_SERVERS
 from matriarch.sql.replication import detach_subscription
 from matriarch.sql.server import Session
 
-UNCONFINED = "Code in the copy of"
-"""The beginning of the warning of `unconfined_warnings`."""
+UNCONFINED = "UnconfinedCode"
+"""The reason of the warnings of `unconfined_warnings`."""
 
 _READ_ONLY = "-c default_transaction_read_only=on"
 
@@ -85,7 +85,7 @@ async def unconfined_warnings(session: Session) -> list[str]:
         return []
     database = await session.fetchval("SELECT current_database()")
     warning = (
-        f"{UNCONFINED} {database} can use this machine's files, programs or network when it is called: "
+        f"Code in the copy of {database} can use this machine's files, programs or network when it is called: "
         f"{format_names([name for (name,) in rows])}. The temporary server cannot prevent that."
     )
     return [warning]

@@ -42,6 +42,7 @@ from matriarch.common.scratch import require_scratch, watching_reserve
 from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
 from matriarch.postgres.controldata import ControlData, parse_controldata
+from matriarch.postgres.failure_causes import blame_for
 from matriarch.postgres.restore_marker import failed_on_unlogged_file, origin_limits
 from matriarch.postgres.session_settings import supported
 from matriarch.repository.manifest import OpenedManifest
@@ -160,8 +161,8 @@ class TemporaryServer:
         """
         try:
             await self._start(extensions)
-        except ServerExitedError as error:
-            if not failed_on_unlogged_file(str(error)):
+        except ServerExitedError:
+            if not failed_on_unlogged_file(self.error_message()):
                 raise
             await self._start(extensions)
 
@@ -274,7 +275,9 @@ class TemporaryServer:
 
     def _exit_error(self, action: str) -> ServerExitedError:
         self.stop()
-        return ServerExitedError(f"PostgreSQL failed to {action}: {self.error_message()}", reason=Reason.RESTORE_FAILED)
+        cause = self.error_message()
+        message = f"PostgreSQL failed to {action}: {cause}"
+        return ServerExitedError(message, reason=Reason.RESTORE_FAILED, blame=blame_for(cause))
 
 
 @contextlib.asynccontextmanager

@@ -25,6 +25,7 @@ from matriarch.backup.postgresql.databases import (
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.dump.database import dump_database, translate_errors
 from matriarch.backup.postgresql.installed_tools import require_tool
+from matriarch.backup.postgresql.logical.fingerprint import find_tables
 from matriarch.backup.postgresql.logical.roles import RolesText, dump_roles
 from matriarch.backup.postgresql.origin import origin_of
 from matriarch.backup.postgresql.owner.backup import require_readable
@@ -194,8 +195,21 @@ async def _check_source(request: BackupRequest, prefer: Prefer) -> _DumpSource:
                 roles = await dump_roles(session)
     finally:
         await session.close(timeout=5)
+    if prefer == "standby" and facts.role == "primary":
+        lacks.append("No standby was usable, so the backup was taken from the primary.")
+    elif prefer == "standby" and await _has_unlogged_tables(server, source_databases):
+        return await _check_source(request, "primary")  # Only the primary has their rows.
     version = await asyncio.to_thread(require_tool, "pg_dump", facts.major)
     return _DumpSource(server, facts, source_databases, roles, version, lacks)
+
+
+async def _has_unlogged_tables(server: Server, databases: list[DatabaseInfo]) -> bool:
+    for database in databases:
+        with translate_errors(), contextlib.suppress(NoDatabase):  # The dump will notice a dropped one too.
+            async with server.session(database.name, name="matriarch") as session:
+                if any(table.unlogged for table in await find_tables(session)):
+                    return True
+    return False
 
 
 async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> OpenedManifest:
@@ -215,8 +229,6 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
         warnings.append("Roles were saved without passwords because the backup's role cannot read pg_authid.")
     if not task.encryption:
         warnings.append("This backup is not encrypted: anyone with read access to the store can read the data.")
-    if prefer == "standby" and facts.role == "primary":
-        warnings.append("No standby was usable, so the backup was taken from the primary.")
     if facts.replay_delay > MAX_REPLAY_DELAY:
         warnings.append(
             f"The data is {facts.replay_delay / 60:.0f} minutes old because only a standby with delayed "

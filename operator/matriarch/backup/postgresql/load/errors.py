@@ -9,9 +9,11 @@ from collections.abc import Iterator, Sequence
 from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import NO_EVIDENCE
 from matriarch.postgres.config.locale import sorts_by_code_point
+from matriarch.postgres.failure_causes import blame_for
 from matriarch.postgres.providers import LeftOut
 from matriarch.repository.manifest_body import Database
 
@@ -61,6 +63,15 @@ _SERVER_MESSAGE = re.compile(r"(?<=:  ).*?(?= psql:| pg_restore: |$)")
 _SKIPPED_REFRESH = re.compile(r'(.*?REFRESH MATERIALIZED VIEW (?:"[^"]*"|[^" ])+) \((.*?)\)?')
 
 
+class RejectedStatement(Corrupt):
+    """The target has rejected a statement of the dump with the message `text`."""
+
+    def __init__(self, operation: str, text: str) -> None:
+        super().__init__(f"{operation}: {text}", reason=Reason.RESTORE_FAILED, blame=blame_for(text))
+        self.lacks_object = "does not exist" in text
+        self.depends_on_sort_order = _DEPENDS_ON_ORDER.search(text) is not None
+
+
 def without_row_values(message: str) -> str:
     """Return a server's primary message if it is known to quote no row, because errors reach statuses and Events."""
     if _NAMES_ONLY.match(message) or any(re.match(pattern, message) for pattern in _LACKS):
@@ -85,11 +96,11 @@ def load_error(operation: str, text: str) -> Refused | Corrupt:
                 reason=Reason.RESTORE_FAILED,
             )
     text = _SERVER_MESSAGE.sub(lambda message: without_row_values(message[0]), text)
-    return Corrupt(f"{operation}: {text}", reason=Reason.RESTORE_FAILED)
+    return RejectedStatement(operation, text)
 
 
 @contextlib.contextmanager
-def blaming_locale(warnings: Sequence[str], databases: Sequence[Database]) -> Iterator[None]:
+def blaming_locale(tracker: ProgressTracker, databases: Sequence[Database]) -> Iterator[None]:
     """Under another locale, a sound backup can violate a constraint or a partition's bounds. That is no damage.
 
     Another C library can make a locale of the same name another one.
@@ -99,14 +110,16 @@ def blaming_locale(warnings: Sequence[str], databases: Sequence[Database]) -> It
     except Corrupt as error:
         if error.reason not in (Reason.RESTORE_FAILED, Reason.VERIFICATION_FAILED):
             raise
-        if fallback := next((warning for warning in warnings if warning.startswith(MISSING_LOCALE)), None):
-            cause = f"{fallback} That can be the cause, so install the locale and try again."
-        elif _DEPENDS_ON_ORDER.search(str(error)) and not all(map(_sorts_by_code_point, databases)):
+        depends_on_sort_order = isinstance(error, RejectedStatement) and error.depends_on_sort_order
+        if fallbacks := tracker.warnings_of(MISSING_LOCALE):
+            cause = f"{fallbacks[0]} That can be the cause, so install the locale and try again."
+        elif depends_on_sort_order and not all(map(_sorts_by_code_point, databases)):
             cause = "The target may sort text differently than the source, so try one with the source's C library."
         else:
             raise
-        message = str(error).removesuffix(NO_EVIDENCE).rstrip(". ")
-        raise Refused(f"{message}. {cause} {NO_EVIDENCE}", reason=error.reason) from error
+        if error.blame != "machine":  # Otherwise the message already shows that.
+            cause += f" {NO_EVIDENCE}"
+        raise Refused(f"{error.cause.rstrip('.')}. {cause}", reason=error.reason) from error
 
 
 def _sorts_by_code_point(database: Database) -> bool:
@@ -120,5 +133,5 @@ def difference_error(name: str, differences: list[Difference]) -> Corrupt:
     more = f"; and {len(differences) - _MAX_LISTED} more" if len(differences) > _MAX_LISTED else ""
     message = f"Database {name} differs from the backup: {examples}{more}."
     if not any(difference.is_in_count for difference in differences):
-        message += f" {NO_EVIDENCE}"
+        return Corrupt(f"{message} {NO_EVIDENCE}", reason=Reason.VERIFICATION_FAILED, blame="machine")
     return Corrupt(message, reason=Reason.VERIFICATION_FAILED)

@@ -13,12 +13,13 @@ import asyncio
 import re
 import secrets
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from matriarch.backup.postgresql.load.target import TargetDatabase
 from matriarch.backup.postgresql.logical.sql_statements import Statement
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.postgres.config.preload import AT_START, libraries
+from matriarch.postgres.config.preload import AT_START, EXTENSION_LIBRARIES, libraries
 from matriarch.postgres.version import IMAGE_EXTENSIONS
 from matriarch.repository.manifest_body import Database
 from matriarch.sql.server import Server, Session
@@ -65,6 +66,24 @@ _RENUMBER_GRAPHS = """
     DELETE FROM ag_catalog.ag_graph;
     INSERT INTO ag_catalog.ag_graph TABLE pg_temp.graphs;
     INSERT INTO ag_catalog.ag_label TABLE pg_temp.labels;
+"""
+
+
+class _JobTable(NamedTuple):
+    name: str  # Its schema depends on the installation and the version.
+    key: str
+    switch: str  # a column that takes 'on' and 'off'
+    of_users: str = "true"
+
+
+_JOB_TABLES = {
+    "pg_cron": _JobTable("job", "jobid", "active"),
+    "pg_partman": _JobTable("part_config", "parent_table", "automatic_maintenance"),
+    "timescaledb": _JobTable("bgw_job", "id", "scheduled", of_users="id >= 1000"),
+}
+_EXTENSION_TABLE = """
+    SELECT c.oid::regclass::text FROM pg_catalog.pg_extension e
+    JOIN pg_catalog.pg_class c ON c.oid = ANY (e.extconfig) WHERE e.extname = $1 AND c.relname = $2
 """
 
 
@@ -135,6 +154,29 @@ async def after_load(server: Server, database: Database, destination: TargetData
             )
 
 
+async def hold_jobs(server: Server, database: Database, destination: TargetDatabase) -> list[str]:
+    """Switch off the jobs of a copy, and return how to release them. The server's settings are not ours to change."""
+    schedulers = [name for name in _JOB_TABLES if name in database.extensions]
+    if not schedulers:
+        return []
+    warnings = []
+    async with server.session(destination.temporary, name=_NAME) as session:
+        loaded = await preloaded(session)
+        for scheduler in schedulers:
+            jobs = _JOB_TABLES[scheduler]
+            table = await session.fetchval(_EXTENSION_TABLE, scheduler, jobs.name)
+            if table is None or EXTENSION_LIBRARIES[scheduler] not in loaded:
+                continue
+            held = await session.fetch(
+                f"UPDATE {table} SET {jobs.switch} = 'off' WHERE {jobs.switch} = 'on' AND {jobs.of_users} "  # noqa: S608
+                f"RETURNING pg_catalog.quote_literal({jobs.key})"
+            )
+            if keys := ", ".join(row[0] for row in held):
+                release = f"UPDATE {table} SET {jobs.switch} = 'on' WHERE {jobs.key} IN ({keys})"  # noqa: S608
+                warnings.append(f"The {scheduler} jobs of {destination.name} are held. To release them: {release}")
+    return warnings
+
+
 async def resume_schedulers(server: Server, database: Database, name: str) -> list[str]:
     """Restart the schedulers of a database that has got its final name. Return warnings about jobs that cannot run."""
     if not {"timescaledb", "pg_cron"} & set(database.extensions):
@@ -155,8 +197,8 @@ async def _check_cron(session: Session, name: str) -> list[str]:
     served = await session.fetchval("SELECT pg_catalog.current_setting('cron.database_name')")
     if served != name:
         return [f"The pg_cron jobs of {name} do not run, because the target's cron.database_name is {served}."]
-    if await session.fetchval("SELECT pg_catalog.current_setting('cron.launch_active_jobs', true)") == "off":
-        return []
+    if await session.fetchval("SELECT pg_catalog.current_setting('max_worker_processes')") == "0":
+        return []  # a temporary server
     # The switch terminated the launcher with the other sessions. Older versions of pg_cron do not start it again.
     for _ in range(_LAUNCHER_TIMEOUT * 5):
         if await session.fetchval(

@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from matriarch.backup.postgresql.load.errors import RejectedStatement
 from matriarch.backup.postgresql.logical.roles import SKIP_MARKER
 from matriarch.backup.postgresql.logical.sql_statements import Statement
 from matriarch.backup.postgresql.owner.entries import DumpEntry, identifiers, read_entry
@@ -121,7 +122,7 @@ class DumpFilter:
     def refuse_dependent(self, error: Corrupt) -> None:
         """Raise Refused if the load may have failed for lack of an omitted object, which is no damage."""
         absent = LeftOut(self._database.omitted_schemas, (), tuple(self._extensions))
-        if absent and error.reason == Reason.RESTORE_FAILED and "does not exist" in str(error):
+        if absent and isinstance(error, RejectedStatement) and error.lacks_object:
             advice = f"To leave out the foreign keys, views, indexes and triggers that do, add {absent}"
             if absent.arguments == self._given.arguments:
                 advice = "Leave out less, or restore as the owner into a database that has it."

@@ -118,7 +118,7 @@ async def load(
     major = session.get_server_version().major
 
     def locales_for(encoding: str) -> TargetLocales:
-        return TargetLocales(session, encoding, tracker.warnings, fallback=request.task.locale_fallback)
+        return TargetLocales(session, encoding, tracker, fallback=request.task.locale_fallback)
 
     locales = {d.name: locales_for(d.properties.encoding) for d in selected}
 

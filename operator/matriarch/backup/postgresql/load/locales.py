@@ -12,13 +12,14 @@ from dataclasses import replace
 
 import asyncpg
 
+from matriarch.common.progress import ProgressTracker
 from matriarch.postgres.sql import literal, quote
 from matriarch.repository.manifest_body import Properties
 from matriarch.sql.server import Session
 from matriarch.sql.tokens import NAME, STRING
 
-MISSING_LOCALE = "The server lacks the locale"
-"""The beginning of the warning about a fallback."""
+MISSING_LOCALE = "MissingLocale"
+"""The reason of the warning about a fallback."""
 MAY_NAME_LOCALE = re.compile(rb'COLLATE |COLLATION | collation = |SET "?lc_')
 
 _LOCALE = re.compile(r"(?P<language>[^.@]*)(?:\.(?P<codeset>[^@]*))?(?P<modifier>@.*)?", re.DOTALL)
@@ -71,10 +72,10 @@ def _without_punctuation(locale: str) -> str:
 class TargetLocales:
     """Adapts what is loaded into one database. The session is used only when a locale is named."""
 
-    def __init__(self, session: Session, encoding: str, warnings: list[str], *, fallback: bool) -> None:
+    def __init__(self, session: Session, encoding: str, tracker: ProgressTracker, *, fallback: bool) -> None:
         self._session = session
         self._encoding = encoding
-        self._warnings = warnings
+        self._tracker = tracker
         self._fallback = fallback
         self._collations: set[str] = set()
 
@@ -169,6 +170,5 @@ class TargetLocales:
         return str(await self._session.fetchval(_DEFAULT, self._encoding) or "C")
 
     def _warn(self, missing: str, used: str) -> None:
-        warning = f"{MISSING_LOCALE} {missing}, so {used} is used. Sorting, letter case and formats may differ."
-        if warning not in self._warnings:
-            self._warnings.append(warning)
+        cause = f"The server lacks the locale {missing}, so {used} is used."
+        self._tracker.warn(f"{cause} Sorting, letter case and formats may differ.", MISSING_LOCALE)

@@ -30,3 +30,5 @@ class RestoreRequest:
     """The target is deleted after a check, so the names of its databases do not concern the user."""
     into_postgres: bool = False
     """Restore the database `postgres` under its own name, unless the operator runs the server."""
+    holds_jobs: bool = False
+    """Switch off the scheduled jobs of each database that does not return to its own server and name."""

@@ -94,7 +94,7 @@ async def restore(request: RestoreRequest) -> RestoreResult:
     await asyncio.to_thread(check_before_restore, request.store, opened.manifest, is_latest=task.backup == "latest")
     recording = failed_checks.recording_failure(request.store, opened.manifest, Depth.RESTORE)
     async with recording if request.is_managed else contextlib.nullcontext():
-        with blaming_locale(request.tracker.warnings, opened.details.databases):
+        with blaming_locale(request.tracker, opened.details.databases):
             result = await _restore(request, opened)
     if not result.schemas and not task.left_out and len(result.databases) == len(opened.details.databases):
         await asyncio.to_thread(failed_checks.record_success, request.store, opened.manifest, Depth.RESTORE)
@@ -145,7 +145,7 @@ async def _restore_with_postgres(
             if postgres_result.kept_schemas
             else ""
         )
-        error.args = (f"Only the database postgres was restored.{hint} For the others: {error}",)
+        error.args = (f"Only the database postgres was restored.{hint} For the others: {error.cause}",)
         raise
     return replace(
         others_result,
@@ -198,9 +198,9 @@ async def _restore_databases(
         else:
             await _refuse_partial(server, selected, destinations)
         moved = await asyncio.to_thread(check_object, request.store, opened, request.tracker, request.stop, selected)
-        is_same_system = task.mode == "in-place" and opened.body.origin.system_identifier == facts.system_identifier
+        is_source = opened.body.origin.system_identifier == facts.system_identifier
         return await _fill_and_switch(
-            request, server, session, opened, selected, destinations, moved, own=is_same_system
+            request, server, session, opened, selected, destinations, moved, is_source=is_source
         )
     except DRIVER_ERRORS as error:
         raise _explain(error) from error
@@ -331,10 +331,11 @@ async def _fill_and_switch(
     destinations: list[TargetDatabase],
     moved: Mapping[str, list[MovedRows]],
     *,
-    own: bool,
+    is_source: bool,
 ) -> RestoreResult:
-    """Load, compare and switch the databases. `own` means that the server is restored to its own earlier data."""
+    """Load, compare and switch the databases. `is_source` means that the backup was taken from this server."""
     task = request.task
+    own = is_source and task.mode == "in-place"
     tracker = request.tracker
     temporary = [p.temporary for p in destinations]
     new_roles: set[str] = set()  # Roles that this attempt created.
@@ -359,6 +360,9 @@ async def _fill_and_switch(
             tracker.step("Amcheck")
             for database, destination in zip(selected, destinations, strict=True):
                 await _amcheck(server, database, destination, jobs, request.stop)
+        for database, destination in zip(selected, destinations, strict=True):
+            if request.holds_jobs and not (is_source and destination.name == database.name):
+                tracker.warnings += await extension_steps.hold_jobs(server, database, destination)
         request.stop.check()
         tracker.step("Switching")
         result = RestoreResult(

@@ -13,14 +13,14 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import dataclass
 
 import asyncpg
+import msgspec
 
 from matriarch.backup.postgresql import subscriptions
 from matriarch.backup.postgresql.databases import BEFORE, REPLACED, TEMPORARY
 from matriarch.backup.postgresql.logical.postgres_database import has_user_tables
 from matriarch.backup.postgresql.logical.roles import revoke_parameters
 from matriarch.common.digests import short_digest
-from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.jsonclass import decode, encode
+from matriarch.common.errors import MatriarchError, NextStep, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
 from matriarch.postgres.config.preload import CLOSED
@@ -77,7 +77,7 @@ async def finished(session: Session, restore_id: str) -> RestoreResult | None:
         text = await session.fetchval("SELECT result::text FROM matriarch.restores WHERE id = $1", restore_id)
     except (asyncpg.UndefinedTableError, asyncpg.InvalidSchemaNameError):
         return None
-    return None if text is None else decode(RestoreResult, json.loads(text))
+    return None if text is None else msgspec.json.decode(text, type=RestoreResult)
 
 
 async def find_user_object(session: Session) -> str | None:
@@ -142,7 +142,7 @@ async def switch(
                 await session.execute(
                     "INSERT INTO matriarch.restores (id, result) VALUES ($1, $2::jsonb)",
                     restore_id,
-                    json.dumps(encode(result)),
+                    json.dumps(msgspec.to_builtins(result)),
                 )
                 if gate_closed:  # Check again last. No client can connect between this check and the commit.
                     await _require_closed_gate(session)
@@ -260,12 +260,18 @@ async def drop_roles(session: Session, names: set[str]) -> None:
                 await session.execute(f"DROP ROLE {quote(name)}")
 
 
+class DatabaseOccupied(Refused):
+    """The restore would have to replace what is in `database`. `advice` names the way to do so."""
+
+    def __init__(self, database: str, problem: str, advice: str) -> None:
+        step = NextStep(command=advice, resource=advice)
+        super().__init__(f"Database {database} {problem}.", reason=Reason.TARGET_NOT_EMPTY, next_step=step)
+        self.database = database
+
+
 def not_empty_error(name: str, existing_object: str) -> Refused:
-    return Refused(
-        f"Database {name} on the target is not empty (it contains {existing_object}); restore into a new cluster, "
-        "or in place.",
-        reason=Reason.TARGET_NOT_EMPTY,
-    )
+    problem = f"on the target is not empty (it contains {existing_object})"
+    return DatabaseOccupied(name, problem, "Restore into a new cluster, or in place.")
 
 
 async def find_object_in(server: Server, database: str) -> str | None:

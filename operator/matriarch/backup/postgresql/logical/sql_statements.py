@@ -146,7 +146,9 @@ class Statements:
                 at_line_start = data.startswith(b"\n", cut - 1)
             piece = next(self._pieces, None)
             if piece is None:
-                raise Corrupt("The dump ends in the middle of a table's rows.", reason=Reason.RESTORE_FAILED)
+                raise Corrupt(
+                    "The dump ends in the middle of a table's rows.", reason=Reason.RESTORE_FAILED, blame="data"
+                )
             data = data[cut:] + piece
 
     def rest(self) -> Iterator[bytes]:
@@ -187,4 +189,5 @@ def _body_depth_change(outline: list[bytes], bodies: int) -> int:
 
 def _not_understood(text: bytes) -> Corrupt:
     excerpt = text[:60].decode(errors="replace")
-    return Corrupt(f"The dump contains SQL that pg_dump does not generate: {excerpt!r}.", reason=Reason.RESTORE_FAILED)
+    message = f"The dump contains SQL that pg_dump does not generate: {excerpt!r}."
+    return Corrupt(message, reason=Reason.RESTORE_FAILED, blame="data")

@@ -19,7 +19,7 @@ from matriarch.backup.postgresql.logical.postgres_database import POSTGRES, has_
 from matriarch.backup.postgresql.owner.plan import NEED_SUPERUSER
 from matriarch.backup.postgresql.owner.restore import SchemaRestore, restore_schemas
 from matriarch.common.cancellation import in_thread
-from matriarch.common.errors import Refused
+from matriarch.common.errors import NextStep, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
@@ -53,7 +53,7 @@ async def restore_into_postgres(
     try:
         return await restore_schemas(request, server, facts, opened, database, POSTGRES, steps)
     except Refused as error:
-        error.args = (f"{error} {_BESIDE}",)
+        error.next_step += NextStep(command=_BESIDE, resource=_BESIDE)
         raise
 
 

@@ -24,6 +24,7 @@ from matriarch.backup.postgresql.load.loader import Splitter, check_object, read
 from matriarch.backup.postgresql.load.locales import TargetLocales
 from matriarch.backup.postgresql.load.parallel import ParallelLoad
 from matriarch.backup.postgresql.load.request import RestoreRequest
+from matriarch.backup.postgresql.load.target import DatabaseOccupied
 from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql, read_properties
 from matriarch.backup.postgresql.logical.roles import created_role_names
@@ -208,7 +209,7 @@ class _Backup:
     def locales(self, session: Session) -> TargetLocales:
         encoding = self.database.properties.encoding
         fallback = self.request.task.locale_fallback
-        return TargetLocales(session, encoding, self.request.tracker.warnings, fallback=fallback)
+        return TargetLocales(session, encoding, self.request.tracker, fallback=fallback)
 
     def check(self) -> _Contents:
         """Read and verify the whole backup, and return the names in it."""
@@ -379,18 +380,12 @@ class SchemaRestore:
     async def _clear(self, objects: list[replaced.SchemaObject]) -> tuple[str, ...]:
         """Drop the objects, and return the schemas in which their rows are kept."""
         if objects and self._task.mode == "new":
-            raise Refused(
-                f"Database {self._name} is not empty (it contains {objects[0].identity}). Add --in-place to replace "
-                "the contents of the backup's schemas.",
-                reason=Reason.TARGET_NOT_EMPTY,
-            )
+            advice = "Add --in-place to replace the contents of the backup's schemas."
+            raise DatabaseOccupied(self._name, f"is not empty (it contains {objects[0].identity})", advice)
         conflict_query = "SELECT oid::text FROM pg_largeobject_metadata WHERE oid = ANY ($1) LIMIT 1"
         if self._task.mode == "new" and (oids := await self._names(conflict_query, self._contents.large_objects)):
-            raise Refused(
-                f"Database {self._name} already has a large object {oids[0]}. Restore into another database, or add "
-                "--in-place to overwrite it.",
-                reason=Reason.TARGET_NOT_EMPTY,
-            )
+            advice = "Restore into another database, or add --in-place to overwrite it."
+            raise DatabaseOccupied(self._name, f"already has a large object {oids[0]}", advice)
         await replaced.lock_tables(self._session, objects)
         functions = await replaced.check_dependents(self._session, objects)
         self._warn(

@@ -23,6 +23,7 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import DefectKind, Inspector, StoredBackup, check_before_restore, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.manifest_reader import open_trusted
 from matriarch.repository.names import parse_timestamp
 from matriarch.repository.stores.base import Store
 
@@ -54,6 +55,7 @@ def choose_backup(
     if good or suspect:
         archive = archive_since(min(WalPosition(base.timeline, base.stop) for base in good | suspect))
     if (choice := choose_accepting(good, suspect, target, archive)) is None:
+        _require_key(store, keys, list(backups.values()), target)
         first = min(_base(backup.manifest).finished for backup in backups.values())
         raise Refused(
             f"No good physical backup ended before {target.value or 'now'}; the first one ended at "
@@ -69,6 +71,14 @@ def choose_backup(
             return other, f"{name} {chosen.failure}, so the restore starts from {other.body.name}."
         check_before_restore(store, chosen.manifest, is_latest=True)
     return chosen.manifest, choice.explain(name, target)
+
+
+def _require_key(store: Store, keys: tuple[Kek, ...], backups: list[StoredBackup], target: Target) -> None:
+    """Raise Refused, with the key as the cause, if these keys cannot open a backup that might serve the target."""
+    ended_before = _ended_before(target, (backup.manifest for backup in backups))
+    for backup in backups:
+        if backup.is_good and not backup.opens and ended_before(backup.manifest):
+            open_trusted(store, backup.manifest, keys, allow_unencrypted=False)
 
 
 def _base(manifest: Manifest) -> BaseBackup:

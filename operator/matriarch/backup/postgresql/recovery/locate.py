@@ -6,7 +6,6 @@ Release 0.3 stored no records. Its restore points are derived from the names of 
 from __future__ import annotations
 
 import contextlib
-import json
 import math
 import re
 import time
@@ -14,13 +13,14 @@ from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
+import msgspec
+
 from matriarch.backup.postgresql.recovery.backup_choice import choose_backup
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.backup.postgresql.wal_archive.point_records import RecordName, list_records, stream_records
 from matriarch.backup.postgresql.wal_archive.restorable import ArchiveReader, end_of, require_route
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, CoveringPosition, Route, Target
 from matriarch.decide.topology.members import COORDINATOR
@@ -66,7 +66,7 @@ class MemberFolder:
         keyring = Keyring(self._job.keys, time.time)
         data = WalRepository(self.store, keyring, system=int(self.system), cluster=self._job.spec.cluster).get(name)
         try:
-            return decode(PointRecord, json.loads(data or b""))
+            return msgspec.json.decode(data or b"", type=PointRecord)
         except ValueError as error:
             raise Corrupt(f"The record {name} cannot be read: {error}.", reason=Reason.OBJECT_CORRUPT) from error
 

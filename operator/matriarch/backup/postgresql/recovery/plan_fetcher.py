@@ -55,7 +55,7 @@ class PlanFetcher(GuardedFetcher):
         result = await super().fetch(text)
         tracker = self._tracker
         if result.word == "no":
-            self.failures.append(replace(result, text=f"{text}: {result.text.rstrip('.')}"))
+            self.failures.append(replace(result, file=text))
         elif self._server.account is not None:
             self._server.account.own(self._spool)
         if result.word == "ok" and "." not in text and tracker.bytes_total:

@@ -29,6 +29,7 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Target
+from matriarch.postgres.failure_causes import blame_for
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import parse_history
 
@@ -166,6 +167,7 @@ def _require_all_wal(plan: RecoveryPlan, end: ReplayEnd, log_excerpt: str) -> No
             f"{route.timeline}: the WAL in between is damaged. To restore the data before it, target the LSN where "
             f"replay ended. PostgreSQL log: {log_excerpt}",
             reason=Reason.OBJECT_CORRUPT,
+            blame=blame_for(log_excerpt),
         )
 
 

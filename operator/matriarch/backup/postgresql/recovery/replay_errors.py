@@ -9,7 +9,7 @@ from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.failed_checks import is_transient
+from matriarch.postgres.failure_causes import blame_for, is_transient
 
 _DISK_FULL = ("No space left on device", "Disk quota exceeded")
 _TARGET_NOT_REACHED = "recovery ended before configured recovery target was reached"
@@ -39,18 +39,18 @@ def replay_error(log_lines: Sequence[str], failures: Sequence[FetchResult]) -> M
     was_killed = not cause.startswith(("FATAL:", "PANIC:"))
     if was_killed or _FETCH_FAILED in cause or is_transient(cause):
         return Unavailable(f"PostgreSQL exited before recovery completed: {cause}", reason=Reason.TARGET_UNAVAILABLE)
-    return Corrupt(f"PostgreSQL failed to start on the restored data: {cause}", reason=Reason.RESTORE_FAILED)
+    message = f"PostgreSQL failed to start on the restored data: {cause}"
+    return Corrupt(message, reason=Reason.RESTORE_FAILED, blame=blame_for(cause))
 
 
 def _fetch_error(failure: FetchResult) -> MatriarchError:
-    message = f"The WAL archive could not be replayed: {failure.text}."
+    message = f"The WAL archive could not be replayed: {failure.file}: {failure.text.rstrip('.')}."
     if not failure.reason:  # The store was unavailable for minutes, which is no evidence of damage.
         return Unavailable(message, reason=Reason.STORE_UNAVAILABLE)
     if failure.reason == Reason.NO_ROOM:
         return _disk_full()
     if failure.reason == Reason.WAL_NOT_REPLAYABLE:
-        _segment, _, explanation = failure.text.partition(": ")
-        return Refused(f"{explanation}.", reason=failure.reason)
+        return Refused(failure.text, reason=failure.reason)
     if failure.reason in _DAMAGED:
         return Corrupt(f"{message} Choose an earlier target.", reason=Reason.OBJECT_CORRUPT)
     return Refused(message, reason=failure.reason)

@@ -1,4 +1,4 @@
-"""Bootstrap a replica cluster from its source's archive: `python -m matriarch.recovery.copy SYSTEM`.
+"""Bootstrap a replica cluster from its source's archive. The agent starts it with the system identifier.
 
 The process restores into its empty working directory and exits. It uses the newest physical backup from which the WAL
 archive continues. The result is a standby in mid-recovery, which the agent starts and has follow the archive. SYSTEM is
@@ -88,3 +88,7 @@ def main() -> None:
         print(f"error: {error}", file=sys.stderr, flush=True)
         sys.exit(1)
     print(f"{name} was restored", file=sys.stderr, flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -22,6 +22,8 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.postgresql.deleted_roles import disable_recovered
 from matriarch.backup.postgresql.drill.server import TemporaryServer, temporary_server
 from matriarch.backup.postgresql.recovery import kept_copy, later_writes, system_identifier
@@ -32,7 +34,6 @@ from matriarch.common.architecture import node_architecture
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.files import fsync, is_disk_full
-from matriarch.common.jsonclass import decode, encode
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RecoverResult
@@ -138,7 +139,7 @@ def _earlier_result(task: RecoverTask) -> RecoverResult | None:
     except FileNotFoundError:
         text = ""
     if restored_by(text) == task.restore_id:
-        return decode(RecoverResult, json.loads(text)["result"])
+        return msgspec.convert(json.loads(text)["result"], RecoverResult)
     if task.replaces:
         return None
     data_directories = (Path(task.volume, name) for name in ("pgdata", "pgdata.ready", "pgdata.old"))
@@ -233,7 +234,7 @@ async def _finish(
 
 def _publish(task: RecoverTask, staging: Path, result: RecoverResult) -> None:
     mark = staging / MARK
-    mark.write_text(json.dumps({"restore": task.restore_id, "result": encode(result)}, sort_keys=True))
+    mark.write_text(json.dumps({"restore": task.restore_id, "result": msgspec.to_builtins(result)}, sort_keys=True))
     mark.chmod(0o600)
     fsync(mark, staging, staging / "global", staging / "pg_wal")
     staging.rename(_destination(task))

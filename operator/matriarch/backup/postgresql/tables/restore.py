@@ -182,7 +182,7 @@ async def _loaded(
             )
         )
         # A replaced collation reaches the restored tables. Other warnings concern only the temporary server.
-        tracker.warnings[:] = [warning for warning in tracker.warnings if warning.startswith(MISSING_LOCALE)]
+        tracker.warnings[:] = tracker.warnings_of(MISSING_LOCALE)
         async with place.server.session(database, name=_NAME) as session:
             tracker.warnings += await unconfined_warnings(session)
         is_complete = not databases[task.database].unlogged_skipped

@@ -24,13 +24,14 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import json
 import logging
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
+
+import msgspec
 
 from matriarch.backup.postgresql.wal_archive import damage, plan
 from matriarch.backup.postgresql.wal_archive.gap_filler import fill_gaps
@@ -44,7 +45,6 @@ from matriarch.backup.postgresql.wal_archive.wal_directory import FileId, WalDir
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.heap import release_free_memory
-from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.recoverable import GAP_GRACE
 from matriarch.decide.restore.recovery_window import IdleRecord
@@ -305,7 +305,7 @@ class Archiver:
 
         def store() -> None:
             text = unpack(packed)
-            if not repository.has(name := name_of(decode(PointRecord, json.loads(text)))):
+            if not repository.has(name := name_of(msgspec.json.decode(text, type=PointRecord))):
                 repository.put(name, text.encode())
 
         try:

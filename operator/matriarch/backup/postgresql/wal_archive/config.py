@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
 from typing import Literal
 
-from matriarch.common.jsonclass import LEFT_OUT, decode, encode
+import msgspec
+
+from matriarch.common.records import Record
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
 from matriarch.repository.stores.credentials import SecretEntry
 
@@ -17,8 +18,7 @@ STORE_FOLDER = "/etc/matriarch/archive-store"
 MIB = 1 << 20
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ArchiveConfig:
+class ArchiveConfig(Record, kw_only=True):
     """The settings of one archiver process.
 
     With `own_folder`, `store` excludes the cluster's own prefix, which is known only once the data's system identifier
@@ -39,7 +39,7 @@ class ArchiveConfig:
     parallel: int = 4  # Files in memory at once, at most about 48 MiB each.
     level: int = 1  # zstd compression level.
     max_rate: int | None = None  # Bytes per second of uploads or, in mode `fetch`, of WAL that is read.
-    conditional_writes_optional: bool = field(default=False, metadata=LEFT_OUT)  # See `wal_repository.py`.
+    conditional_writes_optional: bool = False  # See `wal_repository.py`.
     prefetch: int = 256 * MIB  # Bytes that a recovery reads ahead.
     patience: float = 45.0  # Seconds before an unfinished push is answered with the reason for the delay.
     parent: int = 0  # PID of the process to exit with. 0 means the parent at startup.
@@ -47,9 +47,9 @@ class ArchiveConfig:
     """`fetch` serves a recovery. `follow` serves a standby that follows the archive continuously. Neither uploads."""
 
     def to_json(self) -> str:
-        return json.dumps(encode(self), sort_keys=True)
+        return json.dumps(msgspec.to_builtins(self), sort_keys=True)
 
     @classmethod
     def from_json(cls, text: str) -> ArchiveConfig:
         """Parse the configuration. Raises ValueError with the path of the first invalid or unknown field."""
-        return decode(cls, json.loads(text))
+        return msgspec.json.decode(text, type=cls)

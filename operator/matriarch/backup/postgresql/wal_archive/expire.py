@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from itertools import chain
+from itertools import chain, islice
 
 from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing, read_listing
 from matriarch.decide.backup.wal_retention import (
@@ -30,6 +30,7 @@ from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import DefectKind, StoredBackup, read_inventory
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store, delete_all
 
@@ -123,6 +124,19 @@ def plan_expiry(
     )
     plan = plan_wal(archive, window, None if name_all else MAX_DELETIONS)
     return ArchiveSnapshot(archive, plan, _read_mark(store), listing, store_catalog, backups)
+
+
+def delete_orphaned_wal(store: Store, *, dry_run: bool) -> int:
+    """Delete the WAL of a finished generation once no base backup is left to replay it onto. Return the file count."""
+    if any(manifest.body.physical is not None for manifest in ManifestIndex(store).walk()):
+        return 0
+    archive = plan_expiry(store, (), None).archive
+    if archive.backups or archive.running or archive.broken:
+        return 0
+    keys = [file.key for file in islice(archive.files, MAX_DELETIONS)]
+    if not dry_run:
+        delete_all(store, keys)
+    return len(keys)
 
 
 def _wal_fact(stored: ArchivedFile) -> WalFact:

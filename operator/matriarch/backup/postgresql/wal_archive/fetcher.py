@@ -46,6 +46,7 @@ class FetchResult:
     word: Literal["ok", "missing", "no"]
     text: str
     reason: str = ""
+    file: str = ""  # set in the list of a recovery's failures
 
 
 class Fetcher:

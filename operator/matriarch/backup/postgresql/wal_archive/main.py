@@ -1,4 +1,4 @@
-"""The archiver process: `python -m matriarch.archive.main`. The agent starts and restarts it.
+"""The archiver process. The agent starts it with `python -m`, and restarts it.
 
 It is a separate process and not a thread of the agent, for two reasons. Compression and boto3 hold the GIL for longer
 than a failover can afford. And when memory runs out, the kernel should kill this process instead of the agent or
@@ -194,3 +194,7 @@ def main() -> None:
         status = 1
     finally:
         os._exit(status)  # A hung store call would otherwise keep its thread, and so the process, alive for a minute.
+
+
+if __name__ == "__main__":
+    main()

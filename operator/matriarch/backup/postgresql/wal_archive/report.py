@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 from dataclasses import dataclass
 
+from matriarch.common.records import Record
+
 
 class ArchiveReason(enum.StrEnum):
     """Reasons why a file cannot be archived or fetched. Store errors use those in common/reasons.py."""
@@ -38,8 +40,7 @@ class ArchiverReport:
     damaged: tuple[str, ...] = ()  # The paths of quarantined files that no instance has supplied a good copy of.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class FollowerReport:
+class FollowerReport(Record, kw_only=True):
     """The status of an archive follower. Ages are in seconds.
 
     `timeline` is the newest timeline in the archive, or 0 if it is unknown. `line` is its history.

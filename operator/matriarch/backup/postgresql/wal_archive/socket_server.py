@@ -27,11 +27,12 @@ import logging
 import os
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.postgresql.wal_archive.archiver import Archiver
 from matriarch.backup.postgresql.wal_archive.continuity import ContinuityWatch
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher
 from matriarch.backup.postgresql.wal_archive.follower import ArchiveFollower
-from matriarch.common.jsonclass import encode
 from matriarch.postgres.timeline import WalPosition
 
 log = logging.getLogger(__name__)
@@ -84,9 +85,10 @@ async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher, watch:
             if words:
                 flushed = WalPosition(int(words[1]), int(words[2])) if len(words) == 3 else None
                 archiver.set_role(leads=words[0] == "leads", flushed=flushed)
-            return json.dumps(encode(archiver.report()) | {"continuous": encode(watch and watch.latest)})
+            report = msgspec.to_builtins(archiver.report())
+            return json.dumps(report | {"continuous": msgspec.to_builtins(watch and watch.latest)})
         case ["trail", *word] if isinstance(fetcher, ArchiveFollower):
             if word:
                 fetcher.closed = word == ["closed"]
-            return json.dumps(encode(await fetcher.report()))
+            return json.dumps(msgspec.to_builtins(await fetcher.report()))
     return "no this archiver does not do that"

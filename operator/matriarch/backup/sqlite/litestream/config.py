@@ -12,7 +12,7 @@ from typing import Any
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.jobs.litestream import ShippingSpec
+from matriarch.jobs.shipping_spec import ShippingSpec
 from matriarch.repository.spec import StoreSpec
 
 FOLDER = "litestream"

@@ -13,9 +13,9 @@ from matriarch.backup.sqlite.replace import replace_database
 from matriarch.backup.sqlite.restore import check_target
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.jobs.litestream import PROGRAM, ShippedResult, ShippedTarget
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
+from matriarch.jobs.shipping_spec import PROGRAM, ShippedResult, ShippedTarget
 from matriarch.jobs.spec import RestoreTask, VerifyTask
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import Store

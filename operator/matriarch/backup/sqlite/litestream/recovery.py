@@ -25,6 +25,7 @@ from matriarch.common.child_process import ChildProcess
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch_folder import scratch_folder
+from matriarch.postgres.failure_causes import blame_for
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.sql.sqlite.database import open_copy, row_counts, translate_errors
@@ -35,7 +36,10 @@ LIST_TIMEOUT = 900.0  # seconds
 RESTORE_TIMEOUT = 24 * 3600.0
 _SNAPSHOT_LEVEL = 9
 _END_OF_TIME = datetime(9999, 1, 1, tzinfo=UTC)
-_NO_PLAN = "no matching backup files"
+
+
+class _NoPlanError(Unavailable):
+    """No sequence of the shipped files reaches the target."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,9 +118,7 @@ class ShippedDatabase:
         limit = timestamp(_END_OF_TIME if target is None else target + timedelta(milliseconds=1))
         try:
             plan = _parse_files(self._run(["restore", "-dry-run", "-timestamp", limit], LIST_TIMEOUT)["files"])
-        except Unavailable as error:
-            if _NO_PLAN not in str(error):
-                raise
+        except _NoPlanError:
             plan = []
         return choose_point(files, plan, target, shipped_until)
 
@@ -170,8 +172,10 @@ def _explain(message: str) -> Exception:
     if "no space left" in message:
         return Refused(f"The volume is too small for the restore; enlarge it. {message}", reason=Reason.NO_ROOM)
     if any(word in message for word in ("checksum", "decode", "decompress", "invalid ltx")):
-        return Corrupt(f"A shipped file is damaged; restore a backup. {message}", reason=Reason.OBJECT_CORRUPT)
-    return Unavailable(f"Litestream could not read the store. {message}", reason=Reason.STORE_UNAVAILABLE)
+        text = f"A shipped file is damaged; restore a backup. {message}"
+        return Corrupt(text, reason=Reason.OBJECT_CORRUPT, blame=blame_for(message))  # It also quotes the system.
+    kind = _NoPlanError if "no matching backup files" in message else Unavailable
+    return kind(f"Litestream could not read the store. {message}", reason=Reason.STORE_UNAVAILABLE)
 
 
 def _parse_files(files: list[dict[str, Any]]) -> list[ShippedFile]:

@@ -23,14 +23,15 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.sqlite.litestream import config
 from matriarch.backup.sqlite.litestream.pause import is_pause_requested, permission_to_ship
 from matriarch.backup.sqlite.shipping_state import MAX_ERROR_LENGTH, read_state, write_state
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.jsonclass import decode
 from matriarch.common.logs import configure_logging
-from matriarch.decide.sqlite.litestream import ShippingState
-from matriarch.jobs.litestream import PROGRAM, RUN_FOLDER, SPEC_VARIABLE, ShippingSpec
+from matriarch.decide.sqlite.shipping import ShippingState
+from matriarch.jobs.shipping_spec import PROGRAM, RUN_FOLDER, SPEC_VARIABLE, ShippingSpec
 from matriarch.repository.names import timestamp
 from matriarch.sql.sqlite.database import open_for_writing
 from matriarch.sql.sqlite.reading import read_database
@@ -41,7 +42,10 @@ POLL_SECONDS = 0.25
 RETRY_SECONDS = 2.0
 SYNC_TIMEOUT = 3600  # seconds; the first sync uploads the whole database
 HEARTBEAT_SECONDS = 3600.0
-_TABLES_DROPPED = "no such table: _litestream"  # as by a schema reset; Litestream creates them only when it starts
+
+
+class _TablesDroppedError(Unavailable):
+    """Litestream's tables were dropped, as by a schema reset. It creates them only when it starts."""
 
 
 class Sidecar:
@@ -111,7 +115,7 @@ class Sidecar:
             except Unavailable as error:
                 if not ended.is_set():
                     self._report_error(str(error))
-                if _TABLES_DROPPED in str(error):
+                if isinstance(error, _TablesDroppedError):
                     ended.set()
                 delay = min(interval, RETRY_SECONDS)
                 continue
@@ -155,7 +159,8 @@ def request_sync(control_socket: Path, database: Path) -> None:
     except (OSError, ValueError, http.client.HTTPException) as error:
         raise Unavailable(f"Litestream does not answer: {error}") from error
     if response.status != http.HTTPStatus.OK:
-        raise Unavailable(str(answer.get("error", answer)))
+        message = str(answer.get("error", answer))
+        raise _TablesDroppedError(message) if "no such table: _litestream" in message else Unavailable(message)
 
 
 def _require_same_page_size(database: Path) -> None:
@@ -187,5 +192,5 @@ def main() -> None:
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
-    spec = decode(ShippingSpec, json.loads(os.environ[SPEC_VARIABLE]))
+    spec = msgspec.json.decode(os.environ[SPEC_VARIABLE], type=ShippingSpec)
     Sidecar(spec, Path(PROGRAM), Path(RUN_FOLDER)).run(stop)

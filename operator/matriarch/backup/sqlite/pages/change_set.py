@@ -13,14 +13,15 @@ import json
 import struct
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
-from dataclasses import dataclass
 from typing import IO, Any
+
+import msgspec
 
 from matriarch.backup.sqlite.pages.hashes import PAGE_SIZES
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
+from matriarch.common.records import Record
 from matriarch.common.workers import map_ahead
 from matriarch.decide.sqlite.pages import ChangeSet
 from matriarch.repository.crypto.format import Opener, canonical
@@ -34,8 +35,7 @@ _MAX_HEAD_BYTES = 1 << 16
 _MAX_PREFETCHED_BYTES = 1 << 20  # A larger change set is streamed when its turn comes.
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Head:
+class Head(Record, kw_only=True):
     """Field names are part of the stored format."""
 
     format: int
@@ -57,7 +57,7 @@ def write(store: Store, base: OpenedManifest, key: str, head: Head, pages: IO[by
     """Upload the numbered pages in the file `pages`. Raises ObjectExists."""
     size = pages.seek(0, io.SEEK_END)
     pages.seek(0)
-    text = canonical(encode(head))
+    text = canonical(msgspec.to_builtins(head))
     packer = Packer(
         store,
         key,
@@ -180,7 +180,7 @@ def _read_head(reader: _Reader) -> Head:
                 "release.",
                 reason=Reason.VERSION_UNSUPPORTED,
             )
-        head = decode(Head, fields)
+        head = msgspec.convert(fields, Head)
     except (ValueError, KeyError, TypeError, RecursionError):
         raise _corrupt("its head is invalid") from None
     if head.page_size not in PAGE_SIZES or not 0 < head.page_count < 1 << 32:

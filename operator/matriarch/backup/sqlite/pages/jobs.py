@@ -13,9 +13,9 @@ from matriarch.backup.sqlite.restore import find_backup, unpack_checked
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.pages import format_time
-from matriarch.jobs.litestream import ShippedResult, ShippedTarget
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
+from matriarch.jobs.shipping_spec import ShippedResult, ShippedTarget
 from matriarch.jobs.spec import RestoreTask, TablesTask, VerifyTask
 from matriarch.repository import ownership, page_chains
 from matriarch.repository.manifest_index import ManifestIndex

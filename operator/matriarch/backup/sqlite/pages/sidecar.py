@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import math
 import os
@@ -10,13 +9,14 @@ import signal
 import threading
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.sqlite.pages.shipper import FINAL_ROUND_SECONDS, STORE_OUTAGE, Destination, Shipper
 from matriarch.backup.sqlite.shipping_state import MAX_ERROR_LENGTH, write_state
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.jsonclass import decode
 from matriarch.common.logs import configure_logging
-from matriarch.decide.sqlite.litestream import ShippingState
-from matriarch.jobs.litestream import PAGES_RUN_FOLDER, SPEC_VARIABLE, ShippingSpec
+from matriarch.decide.sqlite.shipping import ShippingState
+from matriarch.jobs.shipping_spec import PAGES_RUN_FOLDER, SPEC_VARIABLE, ShippingSpec
 from matriarch.jobs.spec import KEY_FOLDER
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import timestamp
@@ -67,5 +67,5 @@ def main() -> None:
     ending = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: ending.set())
-    spec = decode(ShippingSpec, json.loads(os.environ[SPEC_VARIABLE]))
+    spec = msgspec.json.decode(os.environ[SPEC_VARIABLE], type=ShippingSpec)
     run(spec, Path(KEY_FOLDER), Path(PAGES_RUN_FOLDER), ending)

@@ -214,8 +214,9 @@ def delete_backup(
 def expire(options: ExpireOptions) -> None:
     """Delete old backups, and archived WAL that precedes every physical backup.
 
-    A backup is deleted unless --keep-days or --keep-count keeps it. The newest good backup is always kept, and without
-    either option, so is every backup. In a project, --keep-days defaults to BACKUP_RETENTION_DAYS.
+    In a project that sets BACKUP_RETENTION_DAYS, BACKUP_KEEP_WEEKLY, BACKUP_KEEP_MONTHLY or BACKUP_KEEP_YEARLY, this
+    keeps the same period as `serve`. --keep-days and --keep-count replace that policy: a backup is then deleted unless
+    one of them keeps it. The newest good backup is always kept, and without any rule, so is every backup.
 
     The first run marks the WAL files. A run at least an hour later deletes them.
     """

@@ -27,7 +27,6 @@ from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.terminal import Exit, ProgressNotes, note, show_result, warn
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.jsonclass import encode
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import DAY, MAX_RUN_SECONDS, time_limit
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
@@ -151,7 +150,7 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
 
     result, summary = terminal.run(limited(), line=lambda: format_progress(clock), stop=stop.set)
     warn(*clock.warnings)
-    show_result(encode(result), terminal.printable(summary), as_json=options.as_json)
+    show_result(result, terminal.printable(summary), as_json=options.as_json)
 
 
 def _project_url() -> str | None:

@@ -32,9 +32,7 @@ def keys_list(store: RequiredStore, endpoint: Endpoint = None, output: Json = "t
 def keys_rotate(
     options: RequiredStoreOptions,
     new_key: Annotated[Path, typer.Option("--new-key", help="File with the new key.")],
-    retire: Annotated[
-        bool, typer.Option("--dry-run", "--retire", help="Only report what still needs another key.")
-    ] = False,
+    retire: Annotated[bool, typer.Option("--dry-run", help="Only report what still needs another key.")] = False,
 ) -> None:
     """Let a new key decrypt everything that the old key can.
 

@@ -68,10 +68,6 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
     if options.target_time is not None:  # Read it once, so that "5 minutes ago" does not move during the restore.
         time = parse_time_option(options.target_time, datetime.now(UTC), "--target-time", keep_zone=True)
         options = replace(options, target_time=time.isoformat())
-    if modes.given(context, "backup_id"):
-        if options.source is not None:
-            usage("--from is another spelling of --backup. Give only one of them.")
-        options = replace(options, source=options.backup_id if options.name else None)
     project = Project.find()
     is_local = options.store is not None or (options.name is None and project.has_store)
     is_project = options.to is None  # The destination, if there is one, comes from the settings.
@@ -133,8 +129,8 @@ def _check_selection(context: typer.Context, options: RestoreOptions) -> None:
 def _restore_from_store(context: typer.Context, options: RestoreOptions, *, is_project: bool) -> None:
     to = options.to
     directory = options.to_directory
-    if options.name is not None or options.source is not None:
-        usage("A restore from a store takes no NAME or --from. Choose the backup with --backup.")
+    if options.name is not None:
+        usage("A restore from a store takes no NAME. Choose the backup with --backup.")
     if to is not None and directory is not None:
         usage("Give only one destination: --to URL, or --to-directory DIR for a physical backup.")
     if options.dry_run and (directory is not None or options.table):
@@ -177,7 +173,7 @@ def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> N
     name = options.name
     in_place = options.in_place
     application = options.application
-    source = (options.source or "latest") if options.table else options.source
+    source = options.backup_id if options.table or modes.given(context, "backup_id") else None
     if name is None or source is None:
         usage(f"Specify NAME and --backup BACKUP for Kubernetes, or --store S and --to URL. {OR_INIT}")
     if not options.table and in_place == (options.new is not None):
@@ -192,10 +188,8 @@ def _restore_in_kubernetes(context: typer.Context, options: RestoreOptions) -> N
     if in_place:
         subject = f"database {options.only_database}" if options.database else "all databases"
         confirm(f"Replace {subject} of {name}?", yes=options.yes or options.dry_run)
-    from matriarch.cli.kubernetes import backups, restore_source
+    from matriarch.cli.kubernetes import backups
 
-    if source == "latest" and target is not None:
-        source = restore_source.latest_for_target(name, options.namespace, target, in_place=in_place)
     backups.make_restore(name, source, target, labels, options)
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
+import msgspec
 import typer
 
 from matriarch.cli import modes, terminal
 from matriarch.cli.commands.target import TargetOptions
-from matriarch.common.documents import to_document
 from matriarch.reports.insights import Topic
 
 
@@ -43,7 +43,7 @@ def insights(
         report = out.read(source.report(), "Analyzing the database")
     ok = all(finding.severity == "info" for finding in report.findings)
     text = out.format_report(report, project_models(Path.cwd()), plans=plans)
-    out.show_report(to_document(report), text, report.remarks, ok=ok, as_json=target.as_json)
+    out.show_report(report, text, report.remarks, ok=ok, as_json=target.as_json)
 
 
 def inspect(
@@ -65,7 +65,7 @@ def inspect(
 
         inspection = out.read(inspect_database(target.require_url(), topic), f"Inspecting {topic}")
     text = out.format_inspection(inspection)
-    out.show_report(to_document(inspection), text, inspection.notes, ok=inspection.healthy, as_json=target.as_json)
+    out.show_report(inspection, text, inspection.notes, ok=inspection.healthy, as_json=target.as_json)
 
 
 def forecast(target: TargetOptions) -> None:
@@ -86,7 +86,7 @@ def forecast(target: TargetOptions) -> None:
 
         forecasts = out.read(forecast_database(target.require_url()), "Making the forecasts")
     ok = all(finding.severity == "info" for finding in forecasts.findings)
-    out.show_report(to_document(forecasts), format_forecasts(forecasts), forecasts.notes, ok=ok, as_json=target.as_json)
+    out.show_report(forecasts, format_forecasts(forecasts), forecasts.notes, ok=ok, as_json=target.as_json)
 
 
 def audit(target: TargetOptions) -> None:
@@ -105,7 +105,7 @@ def audit(target: TargetOptions) -> None:
 
         result = out.read(audit_url(target.require_url()), "Auditing the database")
     sections = [out.format_findings(result.findings), "\n".join(map(terminal.printable, result.not_checked))]
-    document = {"passed": result.passed, **to_document(result)}
+    document = {"passed": result.passed, **msgspec.to_builtins(result)}
     out.show_report(document, "\n\n".join(filter(None, sections)), ok=result.passed, as_json=target.as_json)
 
 

@@ -44,8 +44,9 @@ def doctor(
 
     Exits with 1 if a check fails.
     """
+    import msgspec
+
     from matriarch.cli import insights_output as out
-    from matriarch.common.documents import to_document
 
     areas, name = _split_arguments(area, name, standalone=url is not None or store is not None)
     as_json = wants_json(output)
@@ -86,9 +87,9 @@ def doctor(
 
     checks = []
     for checked_area, results in diagnosis.checks.items():
-        checks += [{"area": checked_area, **to_document(check)} for check in results]
+        checks += [{"area": checked_area, **msgspec.to_builtins(check)} for check in results]
     healthy = all(check["result"] != "fail" for check in checks)
-    document = {"assessment": to_document(diagnosis.assessment), "healthy": healthy, "checks": checks}
+    document = {"assessment": msgspec.to_builtins(diagnosis.assessment), "healthy": healthy, "checks": checks}
     out.show_report(document, out.format_diagnosis(diagnosis), ok=healthy, as_json=as_json)
 
 

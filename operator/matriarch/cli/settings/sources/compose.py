@@ -12,10 +12,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from matriarch.cli.settings.env_file import decode
 from matriarch.cli.settings.sources.compose_program import ask_compose, with_overrides
 from matriarch.cli.settings.sources.documents import as_list, as_mapping, parse_yaml
-from matriarch.cli.settings.sources.dotenv import read_content, read_values
+from matriarch.cli.settings.sources.dotenv import read_text, read_values
 from matriarch.common.database_variables import Piece, postgresql_url
 
 _FILE = re.compile(r"(docker-)?compose([.-].+)?\.ya?ml")
@@ -72,7 +71,7 @@ def read_stack(path: Path) -> list[Service]:
     if complete := ask_compose(path, variables):
         documents = [complete]
     else:
-        documents = [parse_yaml(decode(read_content(file)), file) for file in with_overrides(path)]
+        documents = [parse_yaml(read_text(file), file) for file in with_overrides(path)]
     merged: dict[str, dict[str, Any]] = {}
     for document in documents:
         for name, content in as_mapping(document.get("services")).items():
@@ -155,7 +154,7 @@ def _from_secrets(environment: Mapping[str, str], secrets: Mapping[str, Any], fo
         secret_name = environment.get(f"{name}_FILE", "").removeprefix("/run/secrets/")
         secret = as_mapping(secrets.get(secret_name))
         if "file" in secret:
-            values[name] = decode(read_content(folder / str(secret["file"]))).rstrip("\n")
+            values[name] = read_text(folder / str(secret["file"])).rstrip("\n")
     return values
 
 

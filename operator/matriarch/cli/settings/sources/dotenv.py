@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from matriarch.cli.settings.env_file import Variable, read_variables
+from matriarch.cli.settings.env_file import Variable, decode, read_variables
 from matriarch.common.database_variables import DatabaseSetting, find_settings, postgresql_url
 
 MAX_FILE_BYTES = 1 << 20
@@ -26,6 +26,11 @@ def read_content(path: Path) -> bytes:
         return b""
     with path.open("rb") as file:
         return file.read(MAX_FILE_BYTES)
+
+
+def read_text(path: Path) -> str:
+    """Like `read_content`, and raises Refused if the file is not UTF-8."""
+    return decode(read_content(path), os.path.relpath(path))
 
 
 def read_layers(*paths: Path) -> dict[str, Variable]:

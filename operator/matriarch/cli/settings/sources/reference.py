@@ -13,11 +13,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from matriarch.cli.settings.env_file import decode
 from matriarch.cli.settings.sources import frameworks
 from matriarch.cli.settings.sources.compose import PostgresService, compose_files, is_compose, read_services
 from matriarch.cli.settings.sources.django import ask_django
-from matriarch.cli.settings.sources.dotenv import is_dotenv, read_content, read_dotenv, read_values
+from matriarch.cli.settings.sources.dotenv import is_dotenv, read_content, read_dotenv, read_text, read_values
 from matriarch.cli.settings.variables import bad_value, quoted
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.database_variables import find_settings, standard_url
@@ -74,7 +73,7 @@ def read_urls(root: Path, file: Path, *, with_exported: bool = False) -> dict[st
     """Return each key of the file with its URL, as the application has it. Raises OSError and Refused."""
     path = root / file
     folder = application_folder(root, file)
-    text = decode(read_content(path))
+    text = read_text(path)
     if file.name == "manage.py":
         return {"": ask_django(path.parent, project_python(root, path.parent))}
     if file.name == "database.yml":

@@ -1,15 +1,13 @@
-"""Expire archived WAL and show the recovery window, without Kubernetes."""
+"""Show the expiry of archived WAL and the recovery window, without Kubernetes."""
 
 from __future__ import annotations
 
 from datetime import timedelta
-from functools import partial
 
 from matriarch.backup.postgresql.continuous.window import has_archive
 from matriarch.backup.postgresql.wal_archive import expire as engine
 from matriarch.backup.postgresql.wal_archive.overview import read_everything
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
-from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
@@ -17,53 +15,58 @@ from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, note, printable, show, show_json
 from matriarch.common.progress import size
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
+from matriarch.local.retention import WalExpiry
 from matriarch.postgres.lsn import format_lsn
 from matriarch.repository.ownership import holds_sqlite
+from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 
 
-def expire(access: StoreAccess, options: ExpireOptions) -> dict[str, object] | None:
-    """Print the result, or return its document for JSON output."""
-    store = access.open()
-    window_days = options.window_days
-    dry_run = options.dry_run
-    window = None if window_days is None else timedelta(days=window_days)
-    inspect = partial(engine.plan_expiry, store, access.keys, window, name_all=dry_run or options.as_json)
-    snapshot = access.call(inspect, "inspecting the WAL archive")
-    action = snapshot.turn if dry_run else access.call(lambda: engine.apply_expiry(store, snapshot), "expiring WAL")
+def expiry_document(wal: WalExpiry, *, dry_run: bool) -> dict[str, object]:
+    plan = wal.snapshot.plan
+    action = wal.action
+    count, expired_bytes = _amount(wal)
+    return {
+        "step": action.step.value,
+        "dryRun": dry_run,
+        "before": format_lsn(plan.before),
+        "files": list(action.gone or plan.gone),
+        "bytes": expired_bytes,
+        "kept": wal.snapshot.listing.count - count,
+        "until": None if action.until is None else action.until.isoformat(timespec="seconds"),
+        "frozen": plan.frozen,
+        "notUnderstood": list(wal.snapshot.listing.strange),
+    }
+
+
+def show_expiry(wal: WalExpiry, rules: Retention) -> None:
+    snapshot = wal.snapshot
     plan = snapshot.plan
-    expired = action.gone or plan.gone
-    count = len(action.files) or plan.count
-    expired_bytes = sum(file.size for file in action.files) if action.files else plan.size
-    if options.as_json:
-        return {
-            "step": action.step.value,
-            "dryRun": dry_run,
-            "before": format_lsn(plan.before),
-            "files": list(expired),
-            "bytes": expired_bytes,
-            "kept": snapshot.listing.count - count,
-            "until": None if action.until is None else action.until.isoformat(timespec="seconds"),
-            "frozen": plan.frozen,
-            "notUnderstood": list(snapshot.listing.strange),
-        }
+    expired = wal.action.gone or plan.gone
+    count, expired_bytes = _amount(wal)
     if plan.frozen is not None:
         note(f"warning: {plan.frozen}")
-        return None
+        return
     if not expired:
         show(f"Nothing to delete: the backups and the recovery window need all {snapshot.listing.count} files.")
-        return None
-    if dry_run:
+        return
+    if rules.dry_run:
         for name in expired:
             show(name)
-    show(f"{count} files, {size(expired_bytes)}, {_describe_step(action, dry_run=dry_run)}")
-    if not dry_run and count == engine.MAX_DELETIONS < plan.count:
+    show(f"{count} files, {size(expired_bytes)}, {_describe_step(wal.action, dry_run=rules.dry_run)}")
+    if not rules.dry_run and count == engine.MAX_DELETIONS < plan.count:
         note(f"One run deletes at most {engine.MAX_DELETIONS} files. Run the command again to continue.")
-    if window is not None and not any(b.finished <= snapshot.archive.now - window for b in snapshot.archive.backups):
-        note(
-            f"warning: no physical backup is {window_days} days old, so the recovery window starts at the oldest backup"
-        )
-    return None
+    if days := rules.window_days:
+        since = snapshot.archive.now - timedelta(days=days)
+        if all(backup.finished > since for backup in snapshot.archive.backups):
+            note(f"No physical backup is {days} days old, so the recovery window starts at the oldest backup.")
+
+
+def _amount(wal: WalExpiry) -> tuple[int, int]:
+    """Return the files and bytes that this step deletes, or else all that have expired."""
+    if files := wal.action.files:
+        return len(files), sum(file.size for file in files)
+    return wal.snapshot.plan.count, wal.snapshot.plan.size
 
 
 def _describe_step(action: ExpiryAction, *, dry_run: bool) -> str:

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.postgresql.continuous.export import list_databases, scratch_export
 from matriarch.backup.postgresql.continuous.window import CaughtUp, last_caught_up, restorable_until
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan, plan_recovery
@@ -33,7 +35,6 @@ from matriarch.cli.standalone.transfer import Transfer, selected_databases
 from matriarch.cli.terminal import note, warn
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import Refused
-from matriarch.common.jsonclass import decode
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import time_limit
 from matriarch.decide.restore.pitr import Target
@@ -226,7 +227,7 @@ def _plan_in(
             store,
             options.backup_id,
             keys,
-            decode(RecoveryTarget, {"kind": target.kind, "value": target.value}),
+            msgspec.convert({"kind": target.kind, "value": target.value}, RecoveryTarget),
             allow_unencrypted=options.allow_unencrypted,
             written=written,
             waits=False,

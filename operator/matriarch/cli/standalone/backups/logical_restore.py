@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
+
+import msgspec
 
 from matriarch.backup.postgresql import subscriptions
 from matriarch.backup.postgresql.load.naming import default_name, renamed_by_url
+from matriarch.backup.postgresql.load.target import DatabaseOccupied
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
 from matriarch.backup.postgresql.owner.into_postgres import is_operator_server
 from matriarch.cli import terminal
@@ -19,10 +21,8 @@ from matriarch.cli.standalone.backups.server_facts import server_facts
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.standalone.transfer import Transfer, require_application_restored, selected_databases
 from matriarch.cli.terminal import note, show, show_json, usage, warn
-from matriarch.common.errors import Refused
-from matriarch.common.jsonclass import encode
+from matriarch.common.errors import NextStep
 from matriarch.common.plural import counted
-from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.postgres.providers import LeftOut
@@ -34,7 +34,9 @@ from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import NoDatabase, Server, choose_server
 
-_OCCUPIED = re.compile(r"Database (?P<name>.+?) ((on the target )?is not empty \(.*\)|already has a large object \d+)")
+_RESTORE_BESIDE = NextStep(
+    command="To restore beside it, end the URL with a new name, and choose the backup's database with --database."
+)
 
 
 async def _plan(
@@ -93,15 +95,6 @@ def _confirm(server: Server, names: list[str], task: RestoreTask, backup: str) -
     terminal.confirm(terminal.printable(question), yes=False)
 
 
-def _with_safe_advice(error: Refused, server: Server) -> Refused:
-    """Do not suggest replacing a database that the URL does not name. On a shared server, it may be production."""
-    occupied = _OCCUPIED.match(str(error))
-    if error.reason != Reason.TARGET_NOT_EMPTY or occupied is None or occupied["name"] == server.database:
-        return error
-    advice = "To restore beside it, end the URL with a new name, and choose the backup's database with --database."
-    return Refused(f"{occupied[0]}. {advice}", reason=error.reason)
-
-
 async def _target_names(url: str, task: RestoreTask, saved: list[str], *, is_project: bool) -> list[str]:
     """Return the names that the restore would give the databases."""
     renamed = dict(task.renamed or {})
@@ -152,9 +145,12 @@ def restore(url: str, access: StoreAccess, options: RestoreOptions, *, is_projec
 
 async def load(server: Server, transfer: Transfer, task: RestoreTask, *, is_project: bool) -> RestoreResult:
     try:
-        return await transfer.restore_server(server, task, into_postgres=is_project)
-    except Refused as error:
-        raise _with_safe_advice(error, server) from None
+        return await transfer.restore_server(server, task, into_postgres=is_project, holds_jobs=not is_project)
+    except DatabaseOccupied as error:
+        # Do not suggest replacing a database that the URL does not name. On a shared server, it may be production.
+        if error.database != server.database:
+            error.next_step = _RESTORE_BESIDE
+        raise
 
 
 def continue_project(
@@ -167,7 +163,7 @@ def continue_project(
 def show_restored(subject: str, done: RestoreResult, warnings: list[str], options: RestoreOptions) -> None:
     warn(*warnings)
     if options.as_json:
-        show_json({"superusers": [], "roles_without_password": [], **encode(done), "warnings": warnings})
+        show_json({"superusers": [], "roles_without_password": [], **msgspec.to_builtins(done), "warnings": warnings})
         return
     show(
         f"{subject} is restored: {terminal.printable(', '.join(done.databases)) or 'only roles'}; "

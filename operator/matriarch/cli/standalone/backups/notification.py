@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
+
 from matriarch.cli import terminal
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.variables import bad_value
-from matriarch.common.documents import to_document
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.reports.health import Assessment
 
@@ -86,7 +87,7 @@ class BackupReport:
     def to_json(self) -> dict[str, Any]:
         text = self.text.encode(errors="replace")[:_MAX_TEXT_BYTES].decode(errors="ignore")
         return {
-            "assessment": to_document(self.assessment),
+            "assessment": msgspec.to_builtins(self.assessment),
             "ok": self.ok,
             "state": "Complete" if self.is_complete else "Failed",
             "database": self.database,

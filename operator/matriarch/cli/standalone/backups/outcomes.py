@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TypeVar
 
+import msgspec
+
 from matriarch.cli.standalone import last_results
-from matriarch.common.documents import from_document, to_document
 from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.failed_checks import is_machine_fault
+from matriarch.common.records import Document
 
 T = TypeVar("T")
 
@@ -21,8 +21,7 @@ _DRILL = "drill"
 _USED_DIRECTORY = "store"
 
 
-@dataclass(frozen=True, slots=True)
-class FailedBackup:
+class FailedBackup(Document):
     """It counts against a store until that has a newer backup."""
 
     finished: str
@@ -30,8 +29,7 @@ class FailedBackup:
     message: str
 
 
-@dataclass(frozen=True, slots=True)
-class LastDrill:
+class LastDrill(Document):
     passed_at: str | None = None
     """The last success, even if a later drill has failed."""
     reason: str | None = None
@@ -41,7 +39,7 @@ class LastDrill:
 
 def record_failed_backup(url: str, stores: Sequence[str], message: str) -> None:
     failure = FailedBackup(datetime.now(UTC).isoformat(), tuple(stores), message)
-    last_results.save(url, _FAILED_BACKUP, to_document(failure))
+    last_results.save(url, _FAILED_BACKUP, msgspec.to_builtins(failure))
 
 
 def last_failed_backup(url: str) -> FailedBackup | None:
@@ -70,19 +68,19 @@ def recording_drill(url: str | None, backup: str) -> Iterator[None]:
         if url is not None and getattr(error, "reason", "") != Reason.CANCELLED:
             # A drill also fails for lack of disk space or programs, even if the backup is sound.
             reason = getattr(error, "reason", "")
-            is_in_data = isinstance(error, Corrupt) and not is_machine_fault(str(error))
+            is_in_data = isinstance(error, Corrupt) and error.blame != "machine"
             if not is_in_data and reason != Reason.QUERY_FAILED:
                 reason = "DrillNotCompleted"
             drill = LastDrill(last_drill(url).passed_at, reason, f"The drill of {backup} failed: {error}")
-            last_results.save(url, _DRILL, to_document(drill))
+            last_results.save(url, _DRILL, msgspec.to_builtins(drill))
         raise
     if url is not None:
-        last_results.save(url, _DRILL, to_document(LastDrill(datetime.now(UTC).isoformat())))
+        last_results.save(url, _DRILL, msgspec.to_builtins(LastDrill(datetime.now(UTC).isoformat())))
 
 
 def load_result(url: str, name: str, kind: type[T]) -> T | None:
     """Return None if no such result was saved, or if it cannot be read."""
     document = last_results.load(url, name)
     with contextlib.suppress(ValueError):
-        return from_document(kind, document) if document else None
+        return msgspec.convert(document, kind) if document else None
     return None

@@ -11,16 +11,17 @@ import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from matriarch.cli.settings.project import PRIVATE_FOLDER, DatabaseChoice, Project
+from matriarch.cli.settings.project import DatabaseChoice, Project
 from matriarch.cli.standalone.backups.own_folder import is_restored_file
 from matriarch.common.bookkeeping_tables import is_bookkeeping
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.own_files import BackedUpFile, are_alike, continues, find_current_files
+from matriarch.repository.catalog import BackupFilter
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.emptied import read_tags
-from matriarch.repository.history import Located
+from matriarch.repository.history import Located, merge
 from matriarch.repository.manifest import Manifest, database_tags
 from matriarch.repository.manifest_body import Details
 from matriarch.repository.manifest_reader import is_authentic, open_manifest
@@ -144,6 +145,7 @@ class FileBackups:
     def _describe(self, by_path: dict[str, list[Located]]) -> list[BackedUpFile]:
         files = []
         tables_by_manifest = {}
+        project = Project.find()
         for path, backups in by_path.items():
             # A file that was lost and recreated may have no tables.
             store, manifest = next((located for located in backups if located[1].body.tables), backups[0])
@@ -158,7 +160,7 @@ class FileBackups:
                 tables=tables,
                 exists=os.path.lexists(path),
                 folder_exists=os.path.lexists(Path(path).parent),
-                is_private=any(f"/{PRIVATE_FOLDER}/backups" in folder.address for folder, _ in backups),
+                is_private=any(map(project.is_private_store, {folder.address for folder, _ in backups})),
             )
             files.append(file)
         self._tables = tables_by_manifest
@@ -184,6 +186,14 @@ def own_backups(subject: Subject, keys: tuple[Kek, ...], *, may_open: bool = Tru
     return ServerBackups(subject, keys)
 
 
+def select_expirable(
+    subject: Subject, keys: tuple[Kek, ...], store: Store, manifests: Sequence[Manifest]
+) -> BackupFilter:
+    own = own_backups(subject, keys)
+    own.learn(merge([(store, manifests)]), completely=True)
+    return own.may_expire
+
+
 def check_other_file(backup: Manifest, path: Path, store: Store) -> list[str]:
     """Check the newest backup before it fills a project's missing file. Return warnings.
 
@@ -191,8 +201,9 @@ def check_other_file(backup: Manifest, path: Path, store: Store) -> list[str]:
     project's. Raises Refused (BackupAmbiguous) if that other file is still there.
     """
     source = Path(_path_of(backup))
-    is_private = f"/{PRIVATE_FOLDER}/backups" in store.address
-    if is_private or source.is_relative_to(Project.find().root.resolve()) or source == path.resolve():
+    project = Project.find()
+    is_private = project.is_private_store(store.address)
+    if is_private or source.is_relative_to(project.root.resolve()) or source == path.resolve():
         return []
     finding = f"{path} has no backup of its own. The newest that fits, {backup.body.name}, is of {source}"
     if source.exists() and not (path.exists() and source.samefile(path)):

@@ -14,7 +14,9 @@ from itertools import islice
 from pathlib import Path
 
 from matriarch.backup.sqlite import identity as sqlite_identity
-from matriarch.cli.settings.project import PRIVATE_FOLDER, Project, make_private_folder
+from matriarch.cli.settings.home import PRIVATE_FOLDER
+from matriarch.cli.settings.project import Project, make_private_folder
+from matriarch.cli.standalone.backups.saved_key import require_saved_key
 from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Corrupt, Refused
@@ -22,6 +24,7 @@ from matriarch.common.folder_owner import write_file
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog, generations, ownership
 from matriarch.repository.catalog import BackupFilter
+from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.generations import OpenStore
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
@@ -87,14 +90,22 @@ def find_own_folder(spec: StoreSpec, open_folder: OpenStore, writer: BackupWrite
 
 
 async def folder_for_backup(
-    spec: StoreSpec, open_folder: OpenStore, url: str, *, may_start: bool = False, has_data: bool = False
+    spec: StoreSpec,
+    open_folder: OpenStore,
+    url: str,
+    *,
+    may_start: bool = False,
+    has_data: bool = False,
+    keys: tuple[Kek, ...] = (),
 ) -> StoreSpec:
     """Return the database's generation. Without `may_start`, raises Refused (PrefixOwnedByAnother) if it has none.
 
-    `has_data` means that a restore or a move has just filled the database, so the error suggests no restore.
+    `has_data` means that a restore or a move has just filled the database, so the error suggests no restore. A
+    caller that is about to write gives the `keys` with which it encrypts, and may get Refused (KeyNotSaved).
     """
     root = open_folder(spec)
     await in_thread(root.check)
+    await in_thread(lambda: require_saved_key(spec, open_folder, keys))
     writer = await identify(url)
 
     def find_or_start() -> StoreSpec:

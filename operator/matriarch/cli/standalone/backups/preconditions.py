@@ -28,7 +28,8 @@ async def check_next_backup(
     check = _check_file if is_sqlite_url(url) else _check_server
     try:
         async with asyncio.timeout(TIMEOUT):
-            await check(open_folder(await folder_for_backup(spec, open_folder, url)), url, task, key)
+            folder = await folder_for_backup(spec, open_folder, url, keys=(key,) if key else ())
+            await check(open_folder(folder), url, task, key)
     except TimeoutError:
         message = f"The database or the store did not respond within {TIMEOUT:g} s."
         raise Unavailable(message, reason=Reason.TIMED_OUT) from None

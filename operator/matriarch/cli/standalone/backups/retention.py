@@ -2,35 +2,33 @@
 
 from __future__ import annotations
 
-import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
-from matriarch.backup.survivors import checked_retention, find_damaged_survivors
+from matriarch.backup.survivors import find_damaged_survivors
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.settings.backup import retention_days
+from matriarch.cli.settings.backup import RETENTION_NAMES, read_retention
 from matriarch.cli.settings.project import Project
 from matriarch.cli.settings.variables import Settings
 from matriarch.cli.standalone.backups import archive
 from matriarch.cli.standalone.backups.own_backups import OwnBackups, own_backups
 from matriarch.cli.standalone.backups.own_folder import current_folder
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, usage
+from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, warn
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
-from matriarch.decide.backup.retention import NOTHING_TO_DELETE
+from matriarch.local.retention import MAX_DELETIONS, Outcome, Request, apply_retention
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
 from matriarch.repository.catalog import BackupFilter, every_backup
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.history import merge
-from matriarch.repository.inventory import read_inventory
-from matriarch.repository.manifest_reader import open_trusted
+from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 
@@ -57,7 +55,9 @@ def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: boo
             note(f"{body.file}, {size(body.stored_size)}, finished {ago(body.finished)}")
     terminal.confirm(f"Permanently delete the selected backups from {store.address}?", yes=yes)
     among: BackupFilter = every_backup
-    own = _own_backups(access, store, options)
+    own = access.call(
+        lambda: _own_backups(access, store, catalog.read_catalog(store).manifests, options), "reading manifests"
+    )
     if own is not None and access.call(lambda: any(own.includes(store, manifest) for manifest in manifests)):
         among = own.includes  # Another database's backup is no substitute for the last good one.
     find_damaged = partial(find_damaged_survivors, store, tuple(chosen), among=among)
@@ -73,107 +73,95 @@ def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: boo
 
 def expire(options: ExpireOptions) -> None:
     """Apply retention to every store."""
-    if options.store is None and (options.keep_days, options.keep_count) == (None, None):
-        settings = Settings(Project.find().values(["BACKUP_RETENTION_DAYS"]))
-        options = replace(options, keep_days=retention_days(settings) if settings.given else None)
-    StoreAccess(options).in_each_store(lambda access: _expire(access, options))
+    project = Project.find()
+    settings = Settings(project.values(RETENTION_NAMES) if options.store is None else {})
+    is_project = options.store is None and project.is_initialized
+    policy = read_retention(settings) if settings.given or is_project else None
+    if options.keep_days is not None or options.keep_count is not None:
+        rules = Retention(days=options.keep_days, count=options.keep_count, window_days=options.keep_days)
+    elif policy is not None and settings.given:
+        rules = policy
+    else:  # The default period is that of `serve`. The command deletes backups only by a rule that the user has set.
+        rules = Retention()
+    if options.window_days is not None:
+        rules = replace(rules, window_days=options.window_days)
+    replaced = None if rules == policy else policy
+    rules = replace(rules, dry_run=options.dry_run)
+    StoreAccess(options).in_each_store(lambda access: _expire(access, options, rules, replaced))
 
 
-def _expire(access: StoreAccess, options: ExpireOptions) -> None:
-    """Delete the expired backups, and then the WAL that no remaining backup needs."""
-    if len(access.call(access.open_generations, "inspecting the store")) > 1:
+def _expire(access: StoreAccess, options: ExpireOptions, rules: Retention, replaced: Retention | None) -> None:
+    generations = access.call(access.open_generations, "inspecting the store")
+    if len(generations) > 1:
         project = Project.find().beside_flags() if options.store else Project.find()
         database = project.database(None)
         folder = current_folder(access.spec, access.open_folder, database.url if database else None)
         access.spec = access.run(folder, "inspecting the store")
         note(f"Only the backups in {access.open().address} expire. `matriarch delete-backup` deletes the others.")
     store = _open(access)
-    dry_run = options.dry_run
-    has_rule = options.keep_days is not None or options.keep_count is not None
-    is_sqlite = access.call(lambda: ownership.holds_sqlite(store), "inspecting the store")
-    if is_sqlite and options.window_days is not None:
-        usage("--window-days applies only to PostgreSQL's WAL archive. For SQLite, use --keep-days or --keep-count.")
-    if not is_sqlite and not has_rule:
-        if document := archive.expire(access, options):
-            show_json(document)
-        note(_ADD_A_RULE)
-        return
 
-    own = _own_backups(access, store, options)
-    among = own.may_expire if own else every_backup
-    if not access.encrypts:
-        access.keys = ()  # With a key, unencrypted backups do not count.
-    keys = access.keys
-    rules = Retention(days=options.keep_days, count=options.keep_count, window_days=options.window_days)
-    ids_by_kind = access.call(lambda: _good_backups_by_kind(store, keys, among), "reading manifests")
-    if len(ids_by_kind) > 1:
-        newest_of_each_kind: list[str] = []
-        for ids in ids_by_kind.values():
-            newest_of_each_kind += ids[: options.keep_count or 1]
-        rules = replace(rules, pinned=tuple(newest_of_each_kind))
-    if has_rule and not dry_run:
-        rules = _read_survivors(access, partial(checked_retention, store, rules, among=among))
-    result = access.call(
-        lambda: _retain(store, keys, rules, among, dry_run=dry_run or not has_rule),
-        "applying retention",
+    def select_own(_store: Store, manifests: Sequence[Manifest]) -> BackupFilter:
+        own = _own_backups(access, store, manifests, options)
+        return own.may_expire if own else every_backup
+
+    request = Request(
+        store=store,
+        keys=access.keys if access.encrypts else (),
+        rules=rules,
+        select_own=select_own,
+        other_generations=[other for other in generations if other.address != store.address],
+        replaced_rules=replaced,
+    )
+    access.tracker.step("Reading manifests")
+    outcome = access.call(
+        lambda: apply_retention(request, access.tracker, access.stop),
         interrupted="`matriarch backups` lists the remaining backups",
     )
+    _show_outcome(outcome, rules, as_json=options.as_json)
 
-    if not options.as_json:
-        for name in result.deleted:
-            show(name)
-        verb = "Would delete" if dry_run else "Deleted"
-        show(f"{verb} {counted(len(result.deleted), 'backup')}, keeping {result.kept}.")
-    has_physical_backups = None in ids_by_kind
-    wal = archive.expire(access, options) if has_physical_backups and result.frozen is None else None
-    if options.as_json:
-        document = {"dryRun": dry_run, "deleted": list(result.deleted), "kept": result.kept, "frozen": result.frozen}
-        show_json(document | ({"wal": wal} if wal else {}))
 
-    if not has_rule:
+def _show_outcome(outcome: Outcome, rules: Retention, *, as_json: bool) -> None:
+    """Without a rule, a PostgreSQL store's result is only that of its WAL."""
+    is_only_wal = outcome.wal is not None and not rules.has_rule
+    verb = "Would delete" if rules.dry_run else "Deleted"
+    if as_json:
+        wal = outcome.wal and archive.expiry_document(outcome.wal, dry_run=rules.dry_run)
+        backups = {"dryRun": rules.dry_run, "deleted": outcome.deleted, "kept": outcome.kept, "frozen": outcome.frozen}
+        show_json(wal if is_only_wal else backups | ({"wal": wal} if wal else {}))
+    else:
+        if not is_only_wal:
+            for name in outcome.deleted:
+                show(name)
+            show(f"{verb} {counted(len(outcome.deleted), 'backup')}, keeping {outcome.kept}.")
+        if outcome.wal is not None:
+            archive.show_expiry(outcome.wal, rules)
+
+    if outcome.orphaned_wal:
+        note(f"{verb} {counted(outcome.orphaned_wal, 'WAL file')} of earlier generations that have no base backup.")
+    if outcome.against_policy:
+        note(
+            f"These options shorten the project's retention, which would keep {outcome.against_policy} of the backups "
+            "that they delete."
+        )
+    if not rules.has_rule:
         note(_ADD_A_RULE)
-    elif result.frozen not in (None, NOTHING_TO_DELETE) and result.kept:
-        note(f"warning: {result.frozen}")
+    elif outcome.is_on_hold and outcome.kept:
+        warn(str(outcome.frozen))
         raise SystemExit(Exit.DEGRADED)
-    elif not dry_run and len(result.deleted) == engine.MAX_DELETIONS:
-        note(f"One run deletes at most {engine.MAX_DELETIONS} backups. Run the command again to continue.")
+    elif not rules.dry_run and len(outcome.deleted) == MAX_DELETIONS:
+        note(f"One run deletes at most {MAX_DELETIONS} backups. Run the command again to continue.")
 
 
-def _own_backups(access: StoreAccess, store: Store, options: StoreOptions) -> OwnBackups | None:
+def _own_backups(
+    access: StoreAccess, store: Store, manifests: Sequence[Manifest], options: StoreOptions
+) -> OwnBackups | None:
     """Return None outside a project, or if --store names a store that has none of the project's backups."""
     if not (subject := access.project_subject):
         return None
-
-    def read() -> OwnBackups | None:
-        own = own_backups(subject, access.keys)
-        history = list(merge([(store, catalog.read_catalog(store).manifests)]))
-        own.learn(history, completely=True)
-        return own if options.store is None or any(own.includes(*located) for located in history) else None
-
-    return access.call(read, "reading manifests")
-
-
-def _good_backups_by_kind(
-    store: Store, keys: tuple[Kek, ...], among: BackupFilter
-) -> dict[frozenset[str] | None, list[str]]:
-    """Group the IDs, newest first, by the databases that they hold. None stands for physical backups.
-
-    One server's store can mix these, and a backup of one kind is no substitute for one of another.
-    """
-    kinds: dict[frozenset[str] | None, list[str]] = {}
-    for backup in read_inventory(store, keys).backups:
-        body = backup.manifest.body
-        if not backup.is_good or not among(store, backup.manifest):
-            continue
-        if body.physical is not None:
-            kinds.setdefault(None, []).append(backup.id)
-        elif body.sqlite is not None:
-            if backup.opens and body.tables and os.path.lexists(body.sqlite.path):  # Otherwise it may have been moved.
-                kinds.setdefault(frozenset([body.sqlite.path]), []).append(backup.id)
-        elif backup.opens and body.tables:
-            databases = open_trusted(store, backup.manifest, keys, allow_unencrypted=True).details.databases
-            kinds.setdefault(frozenset(database.name for database in databases), []).append(backup.id)
-    return kinds
+    own = own_backups(subject, access.keys)
+    history = list(merge([(store, manifests)]))
+    own.learn(history, completely=True)
+    return own if options.store is None or any(own.includes(*located) for located in history) else None
 
 
 def _open(access: StoreAccess) -> Store:
@@ -186,18 +174,3 @@ def _open(access: StoreAccess) -> Store:
 def _read_survivors(access: StoreAccess, check: Callable[[tuple[Kek, ...], ProgressTracker, StopFlag], T]) -> T:
     read = in_thread(lambda: check(access.keys, access.tracker, access.stop))
     return terminal.run(read, line=lambda: f"reading a backup that remains: {access.progress()}", stop=access.stop.set)
-
-
-def _retain(
-    store: Store, keys: tuple[Kek, ...], rules: Retention, among: BackupFilter, *, dry_run: bool
-) -> engine.Expired:
-    """Apply the rules. The result has file names in place of IDs."""
-    contents = catalog.read_catalog(store)
-    files = {manifest.body.id: manifest.body.file for manifest in contents.manifests}
-    if dry_run:
-        plan = engine.plan(store, contents, keys, rules, store.now(), among=among)
-        result = engine.Expired(plan.delete, len(files) - len(plan.delete), plan.frozen)
-    else:
-        catalog.sweep(store)
-        result = engine.retain(store, keys, rules, None, among=among)
-    return engine.Expired(tuple(files.get(backup, backup) for backup in result.deleted), result.kept, result.frozen)

@@ -20,7 +20,6 @@ from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import note, printable, show, show_json, warn
 from matriarch.common.database_url import require_file, sqlite_path
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.common.jsonclass import encode
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
@@ -102,7 +101,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
         warn_unless_ignored(path)
     warn(*access.tracker.warnings)
     if options.as_json:
-        show_json(encode(done))
+        show_json(done)
     else:
         _show_restored(done, path)
     if is_project:

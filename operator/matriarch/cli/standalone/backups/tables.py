@@ -9,6 +9,8 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
+import msgspec
+
 from matriarch.backup.postgresql.recovery.source import RecoverySource
 from matriarch.backup.postgresql.tables.restore import restore_tables
 from matriarch.backup.sqlite import tables as sqlite_tables
@@ -20,7 +22,6 @@ from matriarch.cli.terminal import printable, show_result, warn
 from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.jsonclass import decode, encode
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import time_limit
 from matriarch.jobs.live_spec import TablesResult
@@ -63,7 +64,7 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
         into_schema=into_schema,
         restore_id=f"cli-{new_id()}",
         folder=str(scratch),
-        moment=decode(RecoveryTarget, {"kind": target.kind, "value": target.value} if target else {}),
+        moment=msgspec.convert({"kind": target.kind, "value": target.value} if target else {}, RecoveryTarget),
         allow_unencrypted=options.allow_unencrypted,
         trust_source=options.trust_source,
     )
@@ -102,4 +103,6 @@ def restore(to: str, names: list[str], into_schema: str, options: RestoreOptions
 
     done = access.run(work(), interrupted="either all of the tables were restored, or none")
     warn(*tracker.warnings)
-    show_result({**encode(done), "warnings": tracker.warnings}, printable(done.summary), as_json=options.as_json)
+    show_result(
+        {**msgspec.to_builtins(done), "warnings": tracker.warnings}, printable(done.summary), as_json=options.as_json
+    )

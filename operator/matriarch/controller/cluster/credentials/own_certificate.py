@@ -16,12 +16,13 @@ from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.facts import Ref
 from matriarch.decide.cluster.server_certificate import PROPAGATION_DELAY, ServerCertificate, next_certificate
+from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import annotations_of, parse_time
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
-CONDITION = "OwnCertificate"
+CONDITION = ConditionType.OWN_CERTIFICATE
 EXPIRY_MARGIN = timedelta(minutes=10)
 """A certificate is withdrawn this long before it expires, because replicas could not connect after that."""
 

@@ -8,7 +8,6 @@ from matriarch.controller.backup.context import BackupContext, gather
 from matriarch.controller.backup.objectives import objective_facts
 from matriarch.controller.env import Env
 from matriarch.decide.backup.objectives import ObjectiveFacts
-from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.topology.exposure import sharded_exposure, writers_exposure
 from matriarch.resources.members import members
@@ -24,7 +23,7 @@ async def parent_facts(context: BackupContext, env: Env) -> ObjectiveFacts:
     }
     if status.get("topology", {}).get("mode") == "sharded":
         points = status.get("restorePoints") or {}
-        times = [b["status"].get("restorePoint", {}).get("createdAt") for b in context.own if is_good_backup(b)]
+        times = [b.status.get("restorePoint", {}).get("createdAt") for b in context.own if b.is_good]
         covered = max(filter(None, map(parse_time, [points.get("coveredUntil"), *times])), default=None)
         combined = sharded_exposure(parts, covered, context.now, points.get("message", ""))
     else:

@@ -24,7 +24,6 @@ from matriarch.controller.topology import journal
 from matriarch.controller.topology.access import read_members
 from matriarch.controller.topology.recovery import points
 from matriarch.controller.writes import apply_status
-from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
 from matriarch.decide.topology.backup import POINT_INTERVAL, spec_to_restore
 from matriarch.decide.topology.members import COORDINATOR
@@ -171,7 +170,7 @@ async def _member_without_base_backup(
     for member, status in member_statuses.items():
         if status.get("systemIdentifier") not in covered:
             context = await gather(cluster["metadata"]["namespace"], _member_cluster_name(cluster, member), env)
-            if not any(is_good_backup(backup) and is_base(context, backup) for backup in context.own):
+            if not any(backup.is_good and is_base(context, backup) for backup in context.own):
                 return member
     return None
 

@@ -11,9 +11,10 @@ from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 
+import msgspec
+
 from matriarch.api.backup.spec import RestorePoint
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.jsonclass import encode
 from matriarch.controller.env import Env
 from matriarch.controller.restore.recovery_target import primary_agent
 from matriarch.controller.topology import journal
@@ -47,7 +48,7 @@ async def create(cluster: Object, members: Members, name: str, operation: Operat
             with suppress(Conflict):  # the parent's reconcile saves the journal too
                 await journal.release(env, cluster["metadata"]["namespace"], cluster["metadata"]["name"], operation)
                 break
-    return RestorePoint.model_validate({"name": name, "createdAt": exact_time(env), **encode(created)})
+    return RestorePoint.model_validate({"name": name, "createdAt": exact_time(env), **msgspec.to_builtins(created)})
 
 
 def exact_time(env: Env) -> str:
@@ -84,6 +85,6 @@ async def store_record(cluster: Object, member: str, stored: PointRecord, env: E
     name = member_cluster(cluster["metadata"]["name"], member)
     try:
         agent = await primary_agent(env, cluster["metadata"]["namespace"], name)
-        await env.agents.store_record(*agent, pack(json.dumps(encode(stored))))
+        await env.agents.store_record(*agent, pack(json.dumps(msgspec.to_builtins(stored))))
     except (Refused, Unavailable) as error:
-        raise Unavailable(f"{name} cannot write the record, which needs an image of 0.4 or later: {error}") from error
+        raise Unavailable(f"{name} cannot write the record: {error}") from error

@@ -27,7 +27,6 @@ from matriarch.controller.topology.backups import child_name, part_of
 from matriarch.controller.topology.journal import read_journal
 from matriarch.controller.topology.recovery.locate import locate, member_restore, parent_store
 from matriarch.controller.topology.recovery.lost_members import REPLACING
-from matriarch.decide.backup.outcome import is_good_backup
 from matriarch.decide.objects import condition_of, is_owned_by
 from matriarch.decide.topology.backup import combine
 from matriarch.decide.verdict import Readiness, Verdict
@@ -131,7 +130,7 @@ async def _last_position(shard: Shard, env: Env) -> MemberPosition:
     """
     context = await gather(shard.namespace, shard.parent_name, env)
     stored = [shard.parent["status"].get("restorePoints", {}).get("latest")]
-    stored += [backup["status"].get("restorePoint") for backup in context.own if is_good_backup(backup)]
+    stored += [backup.status.get("restorePoint") for backup in context.own if backup.is_good]
     point = max(map(RestorePoint.model_validate, filter(None, stored)), key=lambda p: p.created_at, default=None)
     position = next((p for p in (point.positions if point else None) or () if p.name == shard.name), None)
     layout = await restore_points.read_layout(await read_members(shard.parent, env))

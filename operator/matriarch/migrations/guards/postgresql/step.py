@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import AsyncIterator, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from matriarch.migrations.destructive import ALTER_TABLE, DROP_COLUMN, ExistingData
 from matriarch.migrations.drivers.base import Table, refuse_losses
@@ -27,6 +27,7 @@ from matriarch.migrations.guards.postgresql.names import find_relations, possibl
 from matriarch.migrations.guards.postgresql.other_connections import mentions_connection
 from matriarch.migrations.guards.postgresql.reach import with_children
 from matriarch.migrations.guards.postgresql.visibility import RowVisibility
+from matriarch.migrations.guards.protections import unintended
 from matriarch.migrations.statements import IDENTIFIER, Statement, parse_name
 from matriarch.migrations.steps import StatementGroup, savepoint
 from matriarch.sql.catalog import read_trees
@@ -86,7 +87,12 @@ class StepGuard:
             await self._before_removal(first)
         filled = await self._converted_with_values(first) if observed else []
         async with self._visibility.around(statements) as bodies, self._deploy.cascades.around(first, bodies):
+            if not self._step.transactional:
+                await self._refuse_cascade(first, bodies)
             yield
+        if not self._step.transactional:  # Dynamic SQL may have dropped more than its text shows.
+            self.losses += unintended(self._step, await self._deploy.cascades.read_new_losses())
+            refuse_losses(self._step, self.losses)
         self._deploy.can_connect |= mentions_connection(first, bodies)
         if filled:
             remaining = await self._converted_with_values(first)
@@ -111,8 +117,15 @@ class StepGuard:
                 self.losses.append(Loss("Table", emptied.pop(oid).table))
         dropped = {loss.table for loss in self.losses if loss.kind == "Table"}
         self.losses = [loss for loss in self.losses if loss.kind == "Table" or loss.table not in dropped]
+        await self._visibility.restore()  # Otherwise the FORCE that we have lifted would count as lost.
+        self.losses += unintended(self._step, await self._deploy.cascades.read_new_losses())
         refuse_losses(self._step, self.losses)
-        await self._visibility.restore()
+
+    async def _refuse_cascade(self, block: Statement, bodies: str) -> None:
+        """A block that commits cannot be rolled back, so it is judged before it runs."""
+        step = replace(self._step, later=lambda: (block, *self._step.later()))
+        self.losses += unintended(step, await self._deploy.cascades.predict(block, bodies))
+        refuse_losses(step, self.losses, has_run=False)
 
     def _is_observed(self, statement: Statement) -> bool:
         if not (self._existing or self._deploy.empty):

@@ -35,7 +35,6 @@ class Access:
     altered: Location | None = None
     redefined: set[Location] = field(default_factory=set)  # by a new or dropped index, or as a view or virtual table
     created_trigger: str | None = None
-    dropped_trigger: str | None = None
     trigger_table: Location | None = None  # of the dropped trigger
     may_edit_schema: bool = False  # directly, with `PRAGMA writable_schema`, which can affect any table
     triggers: set[str | None] = field(default_factory=set)  # those that write
@@ -47,7 +46,6 @@ class Access:
         elif action in (apsw.SQLITE_CREATE_TRIGGER, apsw.SQLITE_CREATE_TEMP_TRIGGER):
             self.created_trigger = first
         elif action == apsw.SQLITE_DROP_TRIGGER:
-            self.dropped_trigger = first
             self.trigger_table = (location[0], fold(second))
         elif action in (apsw.SQLITE_CREATE_INDEX, apsw.SQLITE_DROP_INDEX):
             self.redefined.add((location[0], fold(second)))

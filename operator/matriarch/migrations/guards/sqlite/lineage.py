@@ -38,7 +38,6 @@ class Lineage:
     emptying: Loss | None = None  # by a targeted delete
     writes: int = 0  # statements
     rebuilds: int = 0
-    dropped_triggers: set[str] = field(default_factory=set)  # with DROP TRIGGER
 
 
 @dataclass(slots=True)

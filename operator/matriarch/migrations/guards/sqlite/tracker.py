@@ -111,9 +111,7 @@ class LineageTracker:
         if access.created_trigger:
             self._new_triggers.add(access.created_trigger)
         for lineage in self._use(access):
-            if access.dropped_trigger and not access.writes:
-                lineage.dropped_triggers.add(access.dropped_trigger)
-            elif altered is not None:
+            if altered is not None:
                 self._follow_alter(lineage, altered)
             else:
                 self._follow_rows(lineage, access, statement, changes, quoted_name)
@@ -320,6 +318,10 @@ class LineageTracker:
         copied = {number for number, name in copy.columns.items() if name or not lineage.current.columns.get(number)}
         accounted_for = copied | lineage.blank_columns
         return not copy.missing and accounted_for.issuperset(lineage.column_labels)
+
+    def has_successor(self, table: str) -> bool:
+        """Return whether the data that this table had is still followed."""
+        return bool(self._lineages.at([("main", fold(table))]))
 
     def emptied_tables(self) -> list[Loss]:
         return [lineage.emptying for lineage in self._lineages.by_id.values() if lineage.emptying]

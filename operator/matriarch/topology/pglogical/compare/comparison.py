@@ -13,7 +13,8 @@ from collections import Counter
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Literal
 
-from matriarch.common.documents import to_document
+import msgspec
+
 from matriarch.jobs.comparison_spec import MAX_FINDINGS, Comparison, Finding
 from matriarch.sql.sessions import Connection
 from matriarch.topology.pglogical.compare import rows
@@ -68,7 +69,7 @@ async def compare(sessions: Mapping[str, Connection]) -> Comparison:
                 if count
             ]
     for finding in findings:
-        log.warning("the writers differ: %s", json.dumps(to_document(finding)))
+        log.warning("the writers differ: %s", json.dumps(msgspec.to_builtins(finding)))
     return Comparison(
         tables=len(tables) + len(unlike),
         divergent_tables=divergent_tables,

@@ -16,12 +16,12 @@ from matriarch.cli.commands.backups.drill import find_drill_record
 from matriarch.common.reasons import Reason
 from matriarch.controller.metrics.registry import Metrics
 from matriarch.controller.schedule.drill_status import drill_gauges
+from matriarch.decide.backup.record import verified_backup_ids
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
 from matriarch.jobs.spec import JobSpec
 from matriarch.postgres.config.catalogue_17 import PARAMETERS
-from matriarch.repository import records
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.resources.jobs.drill_job import FOLDER, DrillJobTemplate, DrillVolume, drill_job
 from tests.support.metric_samples import sample_values
@@ -205,7 +205,7 @@ def test_the_command_waits_for_its_own_drill() -> None:
 
 def test_passed_drill_marks_backup_verified_for_retention() -> None:
     drills = [{"result": "Passed", "backupId": "a"}, {"result": "Failed", "backupId": "b"}, {"result": "Passed"}]
-    assert records.verified_backup_ids([], [], [{"status": {"drills": drills}}, {}, {"status": {}}]) == {"a"}
+    assert verified_backup_ids([], [], [{"status": {"drills": drills}}, {}, {"status": {}}]) == {"a"}
 
 
 @pytest.mark.parametrize(

@@ -3,11 +3,11 @@
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
+import msgspec
 import pytest
 
 from matriarch.backup.postgresql.wal_archive import continuity
 from matriarch.backup.postgresql.wal_archive.continuity import ArchiveScan
-from matriarch.common.jsonclass import decode, encode
 from matriarch.decide.backup.recoverable import ContinuousWal, next_gap, next_window, recovery_windows
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import parse_history
@@ -54,7 +54,7 @@ def bases(*segments, place="here"):
 )
 def test_the_window_grows_only_along_unbroken_wal(segments, history, known, window, has_gap):
     wal = ArchiveScan(archive(MemoryStore(), segments), "here", history).advance({}, 540.0)
-    wal = wal and decode(ContinuousWal, encode(wal))
+    wal = wal and msgspec.convert(msgspec.to_builtins(wal), ContinuousWal)
     status = {"recoveryWindow": next_window(PREVIOUS, known, wal), "backup": {"bases": known}}
     assert recovery_windows(status) == ([tuple(map(minute, window))] if window else [])
     assert next_gap(None, known, wal, datetime.now(UTC)) is None

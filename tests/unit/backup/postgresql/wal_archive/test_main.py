@@ -20,7 +20,8 @@ from tests.unit.support.archive_world import SYSTEM, DataFolder
 
 PARENT = """
 import subprocess, sys
-print(subprocess.Popen([sys.executable, "-m", "matriarch.archive.main"], stdout=subprocess.DEVNULL).pid, flush=True)
+archiver = [sys.executable, "-m", "matriarch.backup.postgresql.wal_archive.main"]
+print(subprocess.Popen(archiver, stdout=subprocess.DEVNULL).pid, flush=True)
 sys.stdin.read()
 """
 
@@ -88,7 +89,7 @@ def test_archiver_exits_if_parent_died_before_startup(short_folder: Path) -> Non
     dead_parent = subprocess.Popen(["/bin/true"])
     dead_parent.wait()
     environment = {**os.environ, ENVIRONMENT: replace(config(short_folder), parent=dead_parent.pid).to_json()}
-    archiver = subprocess.Popen([sys.executable, "-m", "matriarch.archive.main"], env=environment)
+    archiver = subprocess.Popen([sys.executable, "-m", "matriarch.backup.postgresql.wal_archive.main"], env=environment)
     try:
         assert archiver.wait(30) == 0
     finally:
@@ -101,7 +102,7 @@ def test_archiver_exits_when_data_directory_is_replaced(short_folder: Path) -> N
     """The agent survives an in-place Restore, and must start a new archiver for the new data."""
     DataFolder(short_folder / "pgdata")
     environment = {**os.environ, ENVIRONMENT: config(short_folder).to_json()}
-    archiver = subprocess.Popen([sys.executable, "-m", "matriarch.archive.main"], env=environment)
+    archiver = subprocess.Popen([sys.executable, "-m", "matriarch.backup.postgresql.wal_archive.main"], env=environment)
     try:
         assert until((short_folder / "s").exists, 30)
         time.sleep(2.5)  # let the archiver read the data directory

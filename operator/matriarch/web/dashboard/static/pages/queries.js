@@ -28,12 +28,9 @@ export function queriesPage({ cluster, params, overview }) {
   const report = api.insights(cluster, 60_000);
   const findings = report.data?.findings ?? [];
   const range = selectedRangeName(params);
-  const listed = api.queries(cluster, range);
-  // The monitor of an image from 0.3 has only the report, which covers the last hour.
-  const resource = listed.error && !listed.data && range === "1h" ? report : listed;
   return [
     h("div.row", rangeSelector(params)),
-    withData(resource, "queries", (list) =>
+    withData(api.queries(cluster, range), "queries", (list) =>
       list.queries.length
         ? [queryTextNotice(list, cluster), queryList(list, findings, params), notesCard(list.notes)]
         : h("div.card", emptyState("queries", "No statements were recorded in this range", ...list.notes)),

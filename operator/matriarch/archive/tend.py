@@ -1,6 +1,0 @@
-"""Entry point of store maintenance Jobs. Controllers write this module's name into Pods."""
-
-from matriarch.jobs.main import main
-
-if __name__ == "__main__":
-    main()

@@ -1,1 +1,0 @@
-"""`python -m` entry points under their released names. Pods may run images of another release."""

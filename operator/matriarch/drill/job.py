@@ -1,6 +1,0 @@
-"""Entry point of drill Jobs. Controllers write this module's name into Pods."""
-
-from matriarch.jobs.main import main
-
-if __name__ == "__main__":
-    main()
