@@ -10,7 +10,7 @@ import pytest
 from dev.host import run as run_program
 from dev.toolchain import conda_environment
 from matriarch.cli.project.choice import choose_database
-from matriarch.cli.settings.sources import reference
+from matriarch.settings.sources import reference
 from tests.unit.cli.project.support import database, run  # noqa: F401
 
 SERVICE = "services: {db: {image: 'postgres:17', ports: ['5433:5432']}}"

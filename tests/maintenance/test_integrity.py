@@ -11,10 +11,10 @@ import pytest
 
 from matriarch.cli.recover.context import StepFailed
 from matriarch.cli.recover.restore import check_database
-from matriarch.cli.standalone.insights import postgresql_server
 from matriarch.common.errors import Unavailable
 from matriarch.insights.postgresql.integrity import inspect_integrity
 from matriarch.insights.postgresql.relation_check import check_relations
+from matriarch.local.insights import postgresql_server
 from tests.maintenance.support import make_runner, open_transaction, run_task, sql
 
 pytestmark = pytest.mark.timeout(240)

@@ -7,10 +7,10 @@ import re
 import shlex
 from pathlib import Path
 
-from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import read_settings
+from matriarch.serve.operations import Operation
+from matriarch.serve.server import local_backend
 from tests.unit.cli.project.support import json_output, run
 
 ITEMS = "CREATE TABLE item AS SELECT generate_series(1, 50) AS id"

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.cli.project.stale_database import OTHER_DATABASES
-from matriarch.cli.settings.project import Project
+from matriarch.local.ownership.stale_database import OTHER_DATABASES
+from matriarch.settings.project import Project
 from tests.project_recovery.support import assert_healthy, assert_refused, write_env_file
 from tests.sqlite.support import NOTES, execute
 from tests.unit.cli.project.support import json_output, run

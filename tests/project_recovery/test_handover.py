@@ -10,15 +10,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import read_settings
 from matriarch.jobs.runner import Job
 from matriarch.repository import ownership
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.serve.operations import Operation
+from matriarch.serve.server import local_backend
 from matriarch.web.backend import Selection
 from tests.project_recovery.support import (
     assert_healthy,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.cli.standalone.backups import notification
+from matriarch.local import notification
 from tests.project_recovery.support import serve_backup, with_shop, write_env_file
 from tests.project_recovery.webhook import webhook
 from tests.sqlite.support import NOTES, execute

@@ -10,10 +10,10 @@ import pytest
 
 from matriarch.backup.sqlite import live_copy
 from matriarch.backup.sqlite.pages.hashes import PageHashes
-from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.move.source import open_source
+from matriarch.serve.sqlite import SqliteDatabase
 from matriarch.sql.sqlite import reading
 from matriarch.sql.sqlite.live_file import LiveFile
 from matriarch.sql.sqlite.reading import read_database

@@ -9,14 +9,14 @@ from typer.testing import CliRunner
 
 from matriarch.backup.sqlite import backup
 from matriarch.cli.main import build_app
-from matriarch.cli.serve.backend import LocalBackend
-from matriarch.cli.serve.settings import BackupPolicy, Settings
-from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.common.errors import Corrupt
 from matriarch.insights.sqlite.inspections import inspect
 from matriarch.insights.sqlite.reader import Reader
 from matriarch.insights.sqlite.source import SqliteSource
+from matriarch.local.configuration import BackupPolicy, Settings
 from matriarch.move.source import open_source
+from matriarch.serve.backend import LocalBackend
+from matriarch.serve.sqlite import SqliteDatabase
 from matriarch.sql.sqlite.integrity import Integrity
 from matriarch.web.backend import Selection
 from tests.sqlite.support import execute

@@ -13,7 +13,6 @@ import pytest
 
 from matriarch.backup.sqlite.compare import compare
 from matriarch.backup.sqlite.pod_monitor import Monitor
-from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
@@ -22,6 +21,7 @@ from matriarch.insights.sqlite.reader import Reader
 from matriarch.migrations.drivers.base import Timeouts
 from matriarch.migrations.drivers.sqlite import open_sqlite
 from matriarch.move.source import open_source
+from matriarch.serve.sqlite import SqliteDatabase
 from matriarch.sql.sqlite.database import open_for_writing
 from matriarch.sql.sqlite.reading import read_database
 from tests.sqlite.pages import dump, new_shipper, restore_state

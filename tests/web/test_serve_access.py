@@ -17,7 +17,6 @@ import pytest
 
 from dev.clients.kubectl import wait
 from matriarch.backup.sqlite import backup as engine
-from matriarch.cli.serve.backups import ANONYMOUS
 from matriarch.cli.serve.token_file import read_token
 from matriarch.common.errors import Refused
 from matriarch.jobs.spec import BackupTask
@@ -25,6 +24,7 @@ from matriarch.repository import names
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.serve.backups import ANONYMOUS
 from matriarch.web.routes import BACKUPS, ROUTES
 from tests.sqlite.support import NOTES, execute, query
 from tests.support.serve import TOKEN, Client

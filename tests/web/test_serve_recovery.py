@@ -14,12 +14,12 @@ from aiohttp.test_utils import TestClient as Client
 from aiohttp.test_utils import TestServer as Server
 
 from dev.machine.ports import free_port
-from matriarch.cli.serve import schedule
-from matriarch.cli.serve.operations import Operation
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import read_settings
-from matriarch.cli.serve.sqlite import SqliteDatabase
+from matriarch.serve import schedule
+from matriarch.serve.operations import Operation
+from matriarch.serve.server import local_backend
+from matriarch.serve.sqlite import SqliteDatabase
 from matriarch.web import api
 from matriarch.web.routes import BACKUPS
 from tests.sqlite.support import NOTES, application_process, execute, query

@@ -33,6 +33,15 @@ class ContinuousState:
     """Why the last attempt failed. The next success clears it."""
 
 
+@dataclass(frozen=True, slots=True)
+class StreamEnd:
+    """How far the WAL or the change sets in a store can be restored."""
+
+    until: datetime
+    fault: str = ""
+    """A sentence that names the missing or damaged object, if later writes were stored but cannot be reached."""
+
+
 def tablespace_refusal(names: Sequence[str]) -> Refused:
     return Refused(
         f"Continuous backups do not support tablespaces, and the server has {', '.join(names)}. No base backup is "

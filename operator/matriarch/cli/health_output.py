@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from matriarch.cli.terminal import printable
+from matriarch.common.console import printable
 from matriarch.reports.health import Assessment
 
 LABEL_WIDTH = 12

@@ -14,7 +14,8 @@ import msgspec
 
 from matriarch.cli.doctor.check import Diagnosis
 from matriarch.cli.prisma_indexes import PrismaModel, schema_change
-from matriarch.cli.terminal import Exit, note, printable, run, show, table
+from matriarch.cli.terminal import Exit, run, show, table
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError
 from matriarch.common.progress import duration, size
 from matriarch.insights.shorten import shorten_all

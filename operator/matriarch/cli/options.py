@@ -13,9 +13,9 @@ from typing import Annotated, ClassVar
 import typer
 
 from matriarch.cli.kubernetes.name_completion import complete_cluster
-from matriarch.cli.store_syntax import STORE_URL_HELP
 from matriarch.cli.terminal import usage
 from matriarch.common.units import parse_size
+from matriarch.settings.store_syntax import STORE_URL_HELP
 
 Name = Annotated[
     str | None, typer.Argument(help="Name of a DatabaseCluster.", show_default=False, autocompletion=complete_cluster)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from matriarch.cli.options import OutputOptions
-from matriarch.cli.terminal import printable, show_result
+from matriarch.cli.terminal import show_result
+from matriarch.common.console import printable
 
 
 def show_preview(

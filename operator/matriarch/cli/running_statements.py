@@ -11,10 +11,11 @@ from matriarch.cli import terminal
 from matriarch.cli.dashboard.backend import ProxiedMonitors
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.standalone.insights import open_source
+from matriarch.common import console
 from matriarch.common.progress import duration
 from matriarch.insights.shorten import shorten_all
 from matriarch.kube.client import Object
+from matriarch.local.insights import open_source
 from matriarch.reports.activity import STATEMENT_ID, Activity, Cancellation, RunningStatement
 from matriarch.web.kubernetes import activity as cluster_activity
 
@@ -75,10 +76,10 @@ def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: 
         )
     activity = target.read()
     statement = activity.cancellable(statement_id)
-    terminal.note(_table([statement]))
+    console.note(_table([statement]))
     terminal.confirm("Cancel this statement? Its client gets an error, and its transaction fails.", yes=yes)
     result = target.cancel(statement_id)
-    out.show_report(result, terminal.printable(result.message), ok=result.ended, as_json=as_json)
+    out.show_report(result, console.printable(result.message), ok=result.ended, as_json=as_json)
 
 
 def _table(statements: Sequence[RunningStatement]) -> str:

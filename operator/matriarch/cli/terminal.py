@@ -14,13 +14,13 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from datetime import UTC, datetime
 from enum import IntEnum
 from typing import Any, NoReturn, TypeVar
 
 import msgspec
 import typer
 
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 
 T = TypeVar("T")
@@ -76,17 +76,6 @@ def confirm(question: str, *, yes: bool) -> None:
     typer.confirm(question, abort=True, err=True)
 
 
-def note(text: str) -> None:
-    with contextlib.suppress(OSError):  # A closed terminal must not interrupt the clean-up.
-        sys.stderr.write(text + "\n")
-        sys.stderr.flush()
-
-
-def warn(*warnings: str) -> None:
-    for warning in warnings:
-        note(f"warning: {printable(warning)}")
-
-
 class ProgressNotes:
     """Prints the message of each poll, unless it is empty or repeats the last one."""
 
@@ -126,22 +115,6 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
         padded = [cell.ljust(width) for cell, width in zip(row, widths, strict=True)]
         lines.append("  ".join(padded).rstrip())
     return "\n".join(lines)
-
-
-def printable(text: str) -> str:
-    return "".join(c if c.isprintable() else "?" for c in text)
-
-
-def ago(timestamp: str, now: datetime | None = None) -> str:
-    """Format an RFC 3339 time as an age such as `7h ago`. Return any other text unchanged."""
-    try:
-        seconds = ((now or datetime.now(UTC)) - datetime.fromisoformat(timestamp)).total_seconds()
-    except ValueError:
-        return timestamp
-    for unit, length in (("d", 86400), ("h", 3600), ("m", 60)):
-        if seconds >= 2 * length:
-            return f"{int(seconds // length)}{unit} ago"
-    return f"{max(int(seconds), 0)}s ago"
 
 
 def colour() -> bool:

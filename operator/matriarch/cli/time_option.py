@@ -6,7 +6,7 @@ import contextlib
 import re
 from datetime import UTC, datetime, timedelta, tzinfo
 
-from matriarch.cli.terminal import printable
+from matriarch.common.console import printable
 from matriarch.common.errors import Refused
 from matriarch.common.typed_time import to_rfc3339
 from matriarch.common.units import parse_duration

@@ -13,9 +13,9 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
-from matriarch.cli.store_syntax import BUCKET_SCHEMES, clean_endpoint, refuse_keys
 from matriarch.cli.terminal import fail, usage
 from matriarch.common.errors import MatriarchError
+from matriarch.settings.store_syntax import BUCKET_SCHEMES, clean_endpoint, refuse_keys
 
 _LISTED_FIRST = ("--url", "--store", "--backup", "--to", "--dry-run", "--yes")
 _LISTED_LAST = ("--scratch", "--key-file", "--endpoint", "--namespace", "--context", "--kubeconfig", "--output")

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 
-from matriarch.cli.terminal import Exit, note, printable, show, show_json, table, warn
+from matriarch.cli.terminal import Exit, show, show_json, table
 from matriarch.cli.undo_commands import restore_command, undo_command
 from matriarch.cli.undo_options import UndoOptions
+from matriarch.common.console import note, printable, warn
 from matriarch.jobs.live_spec import UndoReport
 from matriarch.reports.undo import CONFLICT_KINDS, ListedTransaction, RowSample, TransactionList, UndoResult, summarize
 

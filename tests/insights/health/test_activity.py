@@ -10,10 +10,10 @@ import asyncpg
 import pytest
 
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
-from matriarch.cli.standalone.insights import open_source
 from matriarch.common.errors import Refused
 from matriarch.insights.postgresql import long_statements
 from matriarch.insights.postgresql.health import health_findings
+from matriarch.local.insights import open_source
 from matriarch.sql.running_sessions import cancel_statement
 from tests.insights.health.cli import json_output, matriarch
 from tests.insights.health.database import SECRET

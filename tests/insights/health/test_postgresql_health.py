@@ -12,11 +12,11 @@ import asyncpg
 import pytest
 
 from dev.codepal import data, schema
-from matriarch.cli.standalone.insights import postgresql_server
 from matriarch.common.errors import Unavailable
 from matriarch.insights.postgresql import health_rules
 from matriarch.insights.postgresql.health import health_findings
 from matriarch.insights.postgresql.inspections import MAX_ROWS, inspect
+from matriarch.local.insights import postgresql_server
 from matriarch.reports.insights import Finding, Inspection, Topic
 from tests.insights.health.database import SECRET, Database
 from tests.postgres.backup.bed import Postgres, in_loop

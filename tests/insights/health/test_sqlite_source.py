@@ -14,11 +14,11 @@ import apsw
 import pytest
 
 from dev.codepal import data, sqlite
-from matriarch.cli.standalone.insights import open_source
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.insights.sqlite import rules
 from matriarch.insights.sqlite.reader import Reader
 from matriarch.insights.sqlite.source import SqliteSource
+from matriarch.local.insights import open_source
 from matriarch.reports.insights import Topic
 
 TOPICS = typing.get_args(Topic)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from matriarch.cli.serve.postgresql import PostgresDatabase
-from matriarch.cli.standalone.insights import postgresql_server
 from matriarch.insights.history import DAY, HOUR
 from matriarch.insights.postgresql.source import PostgresSource
+from matriarch.local.insights import postgresql_server
+from matriarch.serve.postgresql import PostgresDatabase
 from matriarch.sql.server import Server
 from tests.insights.health.cli import matriarch
 from tests.insights.workload_server import Postgres

@@ -11,9 +11,9 @@ from matriarch.agent.postgres.status import _CANARY
 from matriarch.backup.postgresql.wal_archive.idle_record import IDLE_RECORD, write_idle_record
 from matriarch.backup.postgresql.wal_archive.key_rotation import rotate
 from matriarch.backup.postgresql.wal_archive.restorable import restorable
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.repository.crypto.keys import Kek
+from matriarch.settings.store_url import parse_store
 from tests.postgres.archive.archivebed import (
     ARCHIVER_DIR,
     FETCHER_DIR,

@@ -12,9 +12,9 @@ import pytest
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.records import read_records
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_name
+from matriarch.settings.store_url import parse_store
 from tests.postgres.archive.archivebed import (
     ARCHIVER_DIR,
     FETCHER_DIR,

@@ -17,8 +17,8 @@ import pytest
 
 from dev.servers import azurite
 from dev.servers.gcs import GcsServer
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.standalone.backups.physical import wal_socket
+from matriarch.settings.store_url import parse_store
 from tests.postgres.archive.archivebed import (
     ARCHIVER_DIR,
     CLIENT,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime, timedelta
 
-from matriarch.cli.serve.conditions import archive_conditions
-from matriarch.cli.serve.settings import BackupPolicy
-from matriarch.cli.serve.store_reader import StoreContents
+from matriarch.local.configuration import BackupPolicy
+from matriarch.local.health.store_reader import StoreContents
+from matriarch.serve.conditions import archive_conditions
 from tests.postgres.continuous.machine import eventually
 
 

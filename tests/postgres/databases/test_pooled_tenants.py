@@ -9,8 +9,8 @@ import pytest
 
 from dev.applications.prisma_shop import PrismaShop
 from matriarch.agent.pooler.console import first_login
-from matriarch.cli.standalone.audit import audit_url
 from matriarch.insights.postgresql.own_work import is_workload
+from matriarch.local.audit import audit_url
 from matriarch.postgres.config.pgbouncer import _RESET
 from tests.postgres.pgpooler import pooler, service, write_settings
 

@@ -8,10 +8,10 @@ import asyncpg
 import pytest
 
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import read_settings
 from matriarch.online_import import guard
 from matriarch.online_import.model import BUSY, DIFFERS, NO_ROLLBACK, OPEN_TRANSACTIONS, Phase
+from matriarch.serve.server import local_backend
 from tests.postgres.online_import.servers import Load, refusal_reason
 
 

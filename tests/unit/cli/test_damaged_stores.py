@@ -16,18 +16,18 @@ from matriarch.backup.postgresql.wal_archive.maintenance import maintain_store
 from matriarch.cli.kubernetes.backups import render_backups
 from matriarch.cli.kubernetes.cluster import render_status
 from matriarch.cli.main import build_app
-from matriarch.cli.serve.backend import LocalBackend
-from matriarch.cli.serve.settings import BackupPolicy, Settings
-from matriarch.cli.serve.sqlite import SqliteDatabase
 from matriarch.controller.backup.reconcile import reconcile_cluster_backups
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.result import Result
+from matriarch.local.configuration import BackupPolicy, Settings
 from matriarch.repository import expire
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest_body import Lineage
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
+from matriarch.serve.backend import LocalBackend
+from matriarch.serve.sqlite import SqliteDatabase
 from matriarch.web import health, responses
 from matriarch.web.backend import Selection
 from matriarch.web.kubernetes import clusters
@@ -116,7 +116,7 @@ def create_damaged_store(store, root: Path, case):
 def next_backup_would_succeed(monkeypatch, tmp_path):
     """These stores have no real server. `tests/project_recovery` covers the preconditions of the next backup."""
     execute(tmp_path / "orders.db", "CREATE TABLE t (id)")
-    monkeypatch.setattr("matriarch.cli.serve.backups.check_next_backup", AsyncMock())
+    monkeypatch.setattr("matriarch.serve.backups.check_next_backup", AsyncMock())
     monkeypatch.setattr("matriarch.cli.standalone.doctor.check_next_backup", AsyncMock())
 
 

@@ -1,6 +1,6 @@
 """The results that commands keep for `status`."""
 
-from matriarch.cli.standalone import last_results
+from matriarch.local import last_results
 
 
 def test_a_result_belongs_to_one_database(tmp_path, monkeypatch):

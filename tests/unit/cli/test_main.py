@@ -19,13 +19,14 @@ from matriarch.cli.kubernetes import cluster as commands
 from matriarch.cli.kubernetes.backups import progress_line, recovery_target, render_backups, wait_for
 from matriarch.cli.kubernetes.cluster import render_status
 from matriarch.cli.options import parse_rate
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.terminal import Exit
+from matriarch.common import console
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.units import quantity
 from matriarch.decide.restore.pitr import Target
 from matriarch.repository.spec import GcsStore
+from matriarch.settings.store_url import parse_store
 from tests.unit.cli.support import matriarch
 
 NOW = datetime(2026, 11, 23, 9, 0, tzinfo=UTC)
@@ -199,8 +200,8 @@ def test_exit_codes(error: Any, code: int) -> None:
     ],
 )
 def test_ago(age: timedelta, text: str) -> None:
-    assert terminal.ago((NOW - age).isoformat(), NOW) == text
-    assert terminal.ago("-", NOW) == "-"
+    assert console.ago((NOW - age).isoformat(), NOW) == text
+    assert console.ago("-", NOW) == "-"
 
 
 def test_tables_replace_control_characters() -> None:

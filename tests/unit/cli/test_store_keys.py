@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from dev.host import PROJECT
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.common.errors import Refused
+from matriarch.settings.store_url import parse_store
 from tests.unit.cli.support import matriarch
 
 SECRET = "hunter2"

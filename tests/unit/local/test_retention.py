@@ -10,8 +10,6 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup.continuous import BASE_SCHEDULE
-from matriarch.cli.settings.backup import read_retention
-from matriarch.cli.settings.variables import Settings
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.progress import ProgressTracker
 from matriarch.local.retention import Request, apply_retention
@@ -19,6 +17,8 @@ from matriarch.repository import generations, ownership
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.settings.backup import read_retention
+from matriarch.settings.variables import Settings
 from tests.unit.cli.project.support import json_output, run
 from tests.unit.support.predecessors import PHYSICAL
 from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup, backup_ids, object_keys, store

@@ -18,7 +18,6 @@ from matriarch.agent.volume.archiving import ArchiverProcess, config_for
 from matriarch.api.backup.stores import EncryptionKeyRef
 from matriarch.backup.postgresql.wal_archive import main as archive_main
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.controller.backup import store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.facts import agent
@@ -43,6 +42,7 @@ from matriarch.resources.archive import keys
 from matriarch.resources.blueprint import Blueprint
 from matriarch.resources.config import KEY, config
 from matriarch.resources.pod import pod, pod_hash
+from matriarch.settings.store_url import parse_store
 from tests.unit.resources.archiving import ARCHIVE, S3, agent_config, blueprint, fake_instance
 from tests.unit.support.cluster_world import new_cluster
 

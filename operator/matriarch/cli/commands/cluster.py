@@ -8,8 +8,8 @@ import typer
 
 from matriarch.cli.commands.target import OR_INIT, database_url
 from matriarch.cli.options import PROMOTION_TIMEOUT, ClusterName, Json, Name, Namespace, Yes, wants_json
-from matriarch.cli.settings.project import DATABASE_NAMES, Project
 from matriarch.cli.terminal import usage
+from matriarch.settings.project import DATABASE_NAMES, Project
 
 PromotionTimeout = Annotated[float, typer.Option("--timeout", min=1, help="Maximum time to wait, in seconds.")]
 

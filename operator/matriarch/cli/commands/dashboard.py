@@ -11,7 +11,7 @@ from matriarch.cli.commands.target import database_url
 from matriarch.cli.kubernetes.kubeconfig import chosen
 from matriarch.cli.options import Name, Namespace
 from matriarch.cli.serve.options import Port, ProjectUrl
-from matriarch.cli.settings.project import Project
+from matriarch.settings.project import Project
 
 
 def dashboard(

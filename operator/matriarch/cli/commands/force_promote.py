@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from matriarch.cli.commands.switchover import instance_status, interrupt_message, request_promotion
 from matriarch.cli.kubernetes import cluster
-from matriarch.cli.terminal import confirm, note, printable, show_result
+from matriarch.cli.terminal import confirm, show_result
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Refused
 from matriarch.common.progress import size
 from matriarch.decide.ha import lease_codec

@@ -17,11 +17,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from matriarch.cli.options import Namespace
-from matriarch.cli.settings.project import PROJECT_FILE, Project, read_file
-from matriarch.cli.settings.variables import PREFIXES, Notes, Settings, bad_value, quoted
 from matriarch.cli.settings_import.manifests import Object
-from matriarch.cli.terminal import note, printable, show, usage
+from matriarch.cli.terminal import show, usage
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Refused
+from matriarch.settings.project import PROJECT_FILE, Project, read_file
+from matriarch.settings.variables import PREFIXES, Notes, Settings, bad_value, quoted
 
 if TYPE_CHECKING:
     from matriarch.cli.settings_import.translation import Translation
@@ -85,7 +86,7 @@ def import_settings(
 
 
 def _read_variables(files: list[Path]) -> Mapping[str, str]:
-    from matriarch.cli.settings.env_file import parse_env_files
+    from matriarch.settings.env_file import parse_env_files
 
     if not files:
         return os.environ

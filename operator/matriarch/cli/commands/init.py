@@ -8,7 +8,7 @@ import typer
 
 from matriarch.cli.options import Yes
 from matriarch.cli.serve.options import ProjectUrl
-from matriarch.cli.store_syntax import STORE_URL_HELP
+from matriarch.settings.store_syntax import STORE_URL_HELP
 
 
 def init(

@@ -76,13 +76,13 @@ def maintain(
     elif not url:
         terminal.usage(NO_DATABASE)
     elif last:
-        from matriarch.cli.standalone.maintenance_report import load_report
+        from matriarch.local.maintenance_report import load_report
 
         missing = Refused("This database has no maintenance report on this machine.", reason="NotFound")
         report = load_report(url) or terminal.fail(missing)
     else:
         from matriarch.cli.standalone.maintain import Options, maintain_database
-        from matriarch.cli.standalone.maintenance_report import save_report
+        from matriarch.local.maintenance_report import save_report
 
         report = maintain_database(url, Options(tasks, tuple(cleanup or ()), dry_run, timeout, store, endpoint))
         save_report(url, report)

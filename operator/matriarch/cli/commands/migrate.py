@@ -116,7 +116,7 @@ class CheckCommandOptions(ApplyOptions):
 
 
 def required_url(url: str | None) -> str:
-    from matriarch.cli.settings.project import Project
+    from matriarch.settings.project import Project
 
     return Project.find().require_database(url).url
 
@@ -177,10 +177,10 @@ def check(
 
 
 def _checked_data(options: CheckCommandOptions) -> CheckedData:
-    from matriarch.cli.settings.project import Project
     from matriarch.cli.standalone.context import StoreAccess
     from matriarch.cli.standalone.migration_check import CheckedData
     from matriarch.common.database_url import is_sqlite_url, sqlite_path
+    from matriarch.settings.project import Project
 
     if options.empty:
         return CheckedData(engine=options.empty)
@@ -217,7 +217,7 @@ def deploy(
 
     Needs a store or --no-backup.
     """
-    from matriarch.cli.settings.project import Project
+    from matriarch.settings.project import Project
 
     project = Project.find()
     has_both = no_backup and options.store

@@ -6,6 +6,7 @@ from typing import Annotated
 
 import typer
 
+from matriarch.cli import terminal
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.terminal import show
 
@@ -30,8 +31,10 @@ def serve(
 
         show(project_unit(options))
         return
-    from matriarch.cli.serve import server, settings
+    from matriarch.cli.serve import settings
     from matriarch.cli.serve.token_file import read_token
+    from matriarch.serve import server
 
     token = read_token(options.token_file) if options.token_file is not None else None
-    server.run(settings.read_settings(options), options.port, token)
+    if not terminal.run(server.serve(settings.read_settings(options), options.port, token)):
+        raise SystemExit(terminal.Exit.DEGRADED)

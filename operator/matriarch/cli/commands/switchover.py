@@ -7,7 +7,8 @@ import time
 from matriarch.cli.kubernetes import cluster
 from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.options import PROMOTION_TIMEOUT
-from matriarch.cli.terminal import ProgressNotes, note, printable, show_result
+from matriarch.cli.terminal import ProgressNotes, show_result
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.ha.election import DEFAULT_PRIORITY, REPLAYED_ALIKE
 from matriarch.kube.client import Kube, Object

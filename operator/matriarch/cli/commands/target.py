@@ -11,8 +11,8 @@ import typer
 
 from matriarch.cli import modes
 from matriarch.cli.options import Name, Namespace, OutputOptions
-from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import usage
+from matriarch.settings.project import Project
 
 Url = Annotated[
     str | None,

@@ -9,8 +9,9 @@ import typer
 from matriarch.cli import modes, terminal
 from matriarch.cli.commands.target import NO_DATABASE, database_url
 from matriarch.cli.options import Json, Name, Namespace, wants_json
-from matriarch.cli.terminal import usage, warn
+from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
+from matriarch.common.console import warn
 from matriarch.common.plural import counted
 
 topology_app = App("Convert a database to multi-primary or sharded.")

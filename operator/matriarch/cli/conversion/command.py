@@ -18,7 +18,8 @@ from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.connect import read_login, require_server
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
-from matriarch.cli.terminal import Exit, note, printable, show, show_json, warn
+from matriarch.cli.terminal import Exit, show, show_json
+from matriarch.common.console import note, printable, warn
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.kube.client import Object

@@ -16,11 +16,11 @@ from matriarch.backup.postgresql.dump.database import translate_errors
 from matriarch.cli import modes, terminal
 from matriarch.cli.copy.options import CopyOptions
 from matriarch.cli.project.files import warn_unless_ignored
-from matriarch.cli.settings.project import Project
 from matriarch.cli.standalone.context import StoreAccess, format_progress
-from matriarch.cli.standalone.transfer import Transfer
-from matriarch.cli.terminal import printable, usage
+from matriarch.cli.terminal import usage
+from matriarch.common import console
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.console import printable
 from matriarch.common.database_url import require_file, sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
@@ -32,6 +32,7 @@ from matriarch.copies.request import CopyOutcome, CopyRequest, NeedsConfirmation
 from matriarch.copies.script import ScrubScript
 from matriarch.copies.verification.verdict import ScrubPolicy
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.transfer import Transfer
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
@@ -40,6 +41,7 @@ from matriarch.repository.manifest_reader import require_engine
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.settings.project import Project
 from matriarch.sql.server import Server
 
 
@@ -71,7 +73,7 @@ def copy(options: CopyOptions) -> None:
         text = f"Copied {result.source} to {where}: {content}, {scrubbed}."
     if outcome.scrub_check:
         text += f" {outcome.scrub_check.summary()}"
-    terminal.warn(*warnings)
+    console.warn(*warnings)
     if isinstance(to, Path) and not options.scrub:
         warn_unless_ignored(to)
     facts = {"destination": where, "scrubbed": bool(options.scrub), "dry_run": options.dry_run, "warnings": warnings}

@@ -13,11 +13,12 @@ from matriarch.cli import terminal
 from matriarch.cli.dashboard.backend import kubeconfig_backend
 from matriarch.cli.kubernetes.cluster import call, get_cluster
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.serve.access import Access
-from matriarch.cli.serve.discovery import find_serve
-from matriarch.cli.serve.loopback import only_local_callers, serving
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.terminal import note, printable, show
+from matriarch.cli.terminal import show
+from matriarch.common.console import note, printable
+from matriarch.serve.access import Access
+from matriarch.serve.discovery import find_serve
+from matriarch.serve.loopback import only_local_callers, serving
 from matriarch.web.backend import Backend
 
 
@@ -37,8 +38,8 @@ def run(name: str | None, namespace: str | None, *, port: int, open_browser: boo
 
 def run_local(url: str | None, *, port: int, open_browser: bool) -> None:
     """Open the database's `serve`. Without one, show the database as that does, but take no scheduled backups."""
-    from matriarch.cli.serve.server import local_backend
     from matriarch.cli.serve.settings import read_settings
+    from matriarch.serve.server import local_backend
 
     settings = read_settings(ServeOptions(url=url))
 

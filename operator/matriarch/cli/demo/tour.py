@@ -15,7 +15,8 @@ from pathlib import Path
 
 from matriarch.cli.demo import shop, signals
 from matriarch.cli.demo.shell import Shell, deadline, print_line, relay
-from matriarch.cli.terminal import Exit, note
+from matriarch.cli.terminal import Exit
+from matriarch.common.console import note
 from matriarch.common.errors import Refused
 from matriarch.decide.sqlite.pages import format_time
 

@@ -14,7 +14,7 @@ from matriarch.cli.kubernetes.monitor import read_metrics
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.superuser import superuser_credentials
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
-from matriarch.cli.terminal import note, printable
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.security.rules import audit_objects
 from matriarch.insights.security.postgresql import audit_postgresql

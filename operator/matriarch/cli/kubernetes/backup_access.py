@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Sequence
 
-from matriarch.cli.terminal import note
+from matriarch.common.console import note
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.store_access import choose_store, entries_to_read

@@ -7,13 +7,14 @@ import time
 from collections.abc import Mapping
 from datetime import UTC, datetime
 
-from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
 from matriarch.cli.kubernetes import cluster as kubernetes
 from matriarch.cli.kubernetes.cluster import API, condition, get_cluster, is_true, poll
 from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.restore_preview import show_preview
-from matriarch.cli.terminal import Exit, ProgressNotes, ago, note, show, show_json, show_result, table
+from matriarch.cli.terminal import Exit, ProgressNotes, show, show_json, show_result, table
+from matriarch.common import console
+from matriarch.common.console import ago, note
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.stalls import DAY, MAX_RUN_SECONDS
@@ -65,7 +66,7 @@ def _backup_row(backup: Object) -> tuple[str, ...]:
 def _warnings(backup: Object) -> list[str]:
     name = backup["metadata"]["name"]
     warnings = backup.get("status", {}).get("warnings") or ()
-    return [terminal.printable(f"warning: {name}: {warning}") for warning in warnings]
+    return [console.printable(f"warning: {name}: {warning}") for warning in warnings]
 
 
 def make_backup(name: str, options: BackupOptions, *, is_method_given: bool) -> None:
@@ -240,7 +241,7 @@ def _report_result(obj: Object, options: BackupOptions | RestoreOptions) -> None
     if not options.wait:
         return
     verdict = condition(obj, "Failed") if is_true(obj, "Failed") else condition(obj, "Complete")
-    note(terminal.printable(f"{verdict.get('reason', '')}: {verdict.get('message', '')}"))
+    note(console.printable(f"{verdict.get('reason', '')}: {verdict.get('message', '')}"))
     for line in _warnings(obj):
         note(line)
     if is_true(obj, "Failed"):

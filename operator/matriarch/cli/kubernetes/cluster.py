@@ -17,7 +17,9 @@ from matriarch.cli import terminal
 from matriarch.cli.health_output import advice_lines, assessment_lines
 from matriarch.cli.kubernetes.kubeconfig import connect
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.terminal import Exit, ProgressNotes, ago, printable, show, show_json, show_result, table
+from matriarch.cli.terminal import Exit, ProgressNotes, show, show_json, show_result, table
+from matriarch.common import console
+from matriarch.common.console import ago, printable
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.decide.backup.recoverable import recovery_windows
@@ -205,7 +207,7 @@ def render_status(obj: Object, now: datetime) -> str:
     if switchover.get("state") == "running":
         lines.append(f"switchover  to {switchover.get('to')} is running")
     lines += advice_lines(assessment)
-    return "\n".join(terminal.printable(line).rstrip() for line in lines)
+    return "\n".join(console.printable(line).rstrip() for line in lines)
 
 
 def _headline(obj: Object) -> str:

@@ -20,7 +20,8 @@ from matriarch.cli.kubernetes.cluster import call, condition, get_cluster
 from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.tunnel import HOST, Tunnel
-from matriarch.cli.terminal import note, printable, show
+from matriarch.cli.terminal import show
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.scratch_folder import scratch_folder
 from matriarch.kube.client import Object

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from matriarch.cli.terminal import printable
+from matriarch.common.console import printable
 from matriarch.common.errors import Unavailable
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
 

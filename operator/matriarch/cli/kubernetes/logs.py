@@ -14,7 +14,8 @@ from datetime import datetime
 from matriarch.cli.kubernetes.cluster import POLL_SECONDS, call, get_cluster
 from matriarch.cli.kubernetes.log_entries import LEVELS, Entry, format_entry, parse_entry
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.terminal import Exit, note, printable, show
+from matriarch.cli.terminal import Exit, show
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, NotFound

@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator, Sequence
 
 from matriarch.cli.kubernetes.cluster import call, condition, get_cluster, poll
 from matriarch.cli.kubernetes.kubeconfig import kubectl
-from matriarch.cli.terminal import ProgressNotes, note, printable
+from matriarch.cli.terminal import ProgressNotes
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.maintenance.tasks import DRY_RUN, REQUEST

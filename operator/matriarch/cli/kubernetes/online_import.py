@@ -11,7 +11,7 @@ from matriarch.cli import terminal
 from matriarch.cli.kubernetes.cluster import API, call, condition, get_cluster, is_true
 from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.terminal import ProgressNotes
-from matriarch.common import pki
+from matriarch.common import console, pki
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
@@ -59,9 +59,9 @@ def run(arguments: ImportArguments, namespace: str | None, *, as_json: bool, tim
     )
     if resource is not None and action in _QUESTIONS:
         if action == "cutover":
-            terminal.warn(*status_of(resource).get("warnings", ()))
+            console.warn(*status_of(resource).get("warnings", ()))
         closing = status_of(resource).get("closing", "") if action in ("cutover", "rollback") else ""
-        terminal.confirm(terminal.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
+        terminal.confirm(console.printable(f"{closing} {_QUESTIONS[action]}".strip()), yes=arguments.yes)
 
     async def execute(kube: Kube, current_namespace: str) -> Object:
         try:
@@ -105,7 +105,7 @@ def render(resource: Object, action: str) -> str:
         lines += result.get("differences") or [f"The schemas and {counted(result['rows'], 'row', ',')} are equal."]
     elif ready:
         lines.append(f"{ready['reason']}: {ready['message']}")
-    return "\n".join(map(terminal.printable, lines))
+    return "\n".join(map(console.printable, lines))
 
 
 def _has_failed(resource: Object, action: str) -> bool:
@@ -216,7 +216,7 @@ async def _cancel(kube: Kube, namespace: str, resource: Object) -> Object:
     await _wait(kube, namespace, name, lambda current: not current)
     events = await kube.list("Event", namespace, fields={"involvedObject.uid": uid, "reason": "CleanupIncomplete"})
     if events:
-        raise Refused(terminal.printable(events[0]["message"]), reason="CleanupIncomplete")
+        raise Refused(console.printable(events[0]["message"]), reason="CleanupIncomplete")
     return {}
 
 

@@ -24,7 +24,8 @@ from matriarch.cli.kubernetes.monitor import Monitor
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.redaction import hide_credentials, redact_entry, redact_object
 from matriarch.cli.kubernetes.safe_messages import has_safe_log
-from matriarch.cli.terminal import note, printable, show_result
+from matriarch.cli.terminal import show_result
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.kube.client import Object
 from matriarch.resources.names import CLUSTER_LABEL

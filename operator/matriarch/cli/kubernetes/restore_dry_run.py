@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from matriarch.cli.kubernetes.backup_access import check_key, check_store, present_store, stores_of
-from matriarch.cli.terminal import note, printable
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.outcome import backup_defect

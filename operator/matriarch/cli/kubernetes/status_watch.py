@@ -9,7 +9,8 @@ import sys
 from datetime import UTC, datetime
 
 from matriarch.cli.kubernetes.cluster import call, get_current_cluster, render_status, status_document
-from matriarch.cli.terminal import note, printable, show
+from matriarch.cli.terminal import show
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Unavailable
 from matriarch.decide.health.cluster import assess_cluster
 from matriarch.kube.client import Kube

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 
 from matriarch.cli.kubernetes.pod_client import PodClient
-from matriarch.cli.terminal import note, printable
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.kube.errors import Forbidden
 from matriarch.kube.portforward import PortStream

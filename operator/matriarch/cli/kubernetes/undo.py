@@ -16,6 +16,7 @@ from matriarch.cli.kubernetes.backups import cancel_hint, create_restore, wait_f
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.undo_options import UndoOptions
 from matriarch.cli.undo_output import show_report
+from matriarch.common import console
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.choice import (
@@ -78,14 +79,14 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
         show_report(report, options)
         is_applied = report.result is not None and report.result.outcome == "Applied"
         if is_applied and "cache" in cluster["spec"]:  # The Job's report knows nothing of the cache.
-            terminal.warn(stale_cache_warning(name))
+            console.warn(stale_cache_warning(name))
     elif kubernetes.is_true(finished, "Failed"):
         failure = kubernetes.condition(finished, "Failed")
         terminal.fail(Refused(failure["message"], reason=failure["reason"]))
     else:
-        terminal.note("warning: this is only a summary; the full report needs a port-forward to the Job's Pod")
+        console.note("warning: this is only a summary; the full report needs a port-forward to the Job's Pod")
         message = kubernetes.condition(finished, "Complete")["message"]
-        terminal.show_result({"summary": message}, terminal.printable(message), as_json=options.as_json)
+        terminal.show_result({"summary": message}, console.printable(message), as_json=options.as_json)
 
 
 def choose_source(cluster: Object, backups: list[BackupRecord]) -> str:
@@ -124,7 +125,7 @@ async def _fetch_report(kube: PodClient, namespace: str, restore: str, token: by
                     if status_of(pod).get("phase") == "Running" and (line := await _read_report(kube, pod, token)):
                         return msgspec.json.decode(line, type=UndoReport)
         except (Forbidden, ValueError) as error:
-            terminal.note(terminal.printable(f"warning: cannot fetch the report: {error}"))
+            console.note(console.printable(f"warning: cannot fetch the report: {error}"))
             return None
         except MatriarchError:  # the Pod does not listen yet, or was replaced
             pass

@@ -6,7 +6,8 @@ import secrets
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes import cluster
-from matriarch.cli.terminal import Exit, ProgressNotes, ago, confirm, note, printable, show, show_json, table
+from matriarch.cli.terminal import Exit, ProgressNotes, confirm, show, show_json, table
+from matriarch.common.console import ago, note, printable
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.topology.comparison import CONDITION, is_running
 from matriarch.kube.client import Kube, Object

@@ -17,13 +17,14 @@ from typing import Any
 import yaml
 
 from matriarch import __version__
-from matriarch.cli.settings.project import DatabaseChoice
-from matriarch.cli.settings.sources.compose import PostgresService, Service, compose_files, read_stack
-from matriarch.cli.settings.sources.dotenv import read_values
-from matriarch.cli.terminal import note, printable, show, usage
+from matriarch.cli.terminal import show, usage
+from matriarch.common.console import note, printable
 from matriarch.common.database_url import is_sqlite_url, unwrap_url
 from matriarch.common.database_variables import Piece, find_settings, postgresql_url
 from matriarch.common.errors import Refused
+from matriarch.settings.project import DatabaseChoice
+from matriarch.settings.sources.compose import PostgresService, Service, compose_files, read_stack
+from matriarch.settings.sources.dotenv import read_values
 
 _STORE_VOLUME = "matriarch-backups"
 _STORE = "/backups"

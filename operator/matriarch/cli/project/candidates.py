@@ -8,9 +8,9 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from pathlib import Path
 
-from matriarch.cli.settings.project import DatabaseChoice, DatabaseIdentity
-from matriarch.cli.settings.sources.compose import is_compose
-from matriarch.cli.settings.sources.reference import Reference
+from matriarch.settings.project import DatabaseChoice, DatabaseIdentity
+from matriarch.settings.sources.compose import is_compose
+from matriarch.settings.sources.reference import Reference
 
 _AUXILIARY = re.compile(
     r"(?<![a-z])(tests?|testing|e2e|ci|shadow|replica|readonly|cache|queue|cable|celery|celerybeat|coverage"

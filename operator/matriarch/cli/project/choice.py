@@ -14,13 +14,14 @@ import typer
 from matriarch.cli.project import backup_service
 from matriarch.cli.project.candidates import Candidate, Rank, distinct, is_auxiliary, unattended_choice
 from matriarch.cli.project.discovery import Discovery
-from matriarch.cli.settings.project import PROJECT_FILE, DatabaseChoice
-from matriarch.cli.settings.sources.reference import services_behind
-from matriarch.cli.terminal import fail, note, printable, usage, warn
+from matriarch.cli.terminal import fail, usage
+from matriarch.common.console import note, printable, warn
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.migrations.project_tool import ProjectTool
+from matriarch.settings.project import PROJECT_FILE, DatabaseChoice
+from matriarch.settings.sources.reference import services_behind
 
 _MAX_LISTED = 20
 _USE_URL = "add --url file:./dev.db or --url postgresql://user@host/database"

@@ -15,12 +15,19 @@ from pathlib import Path
 
 from matriarch.cli.project.candidates import Candidate, Rank, is_auxiliary
 from matriarch.cli.project.files import tracked_by_git
-from matriarch.cli.settings.project import DatabaseChoice, Project
-from matriarch.cli.settings.sources.compose import is_compose
-from matriarch.cli.settings.sources.django import DjangoFailed
-from matriarch.cli.settings.sources.dotenv import is_dotenv, read_dotenv, read_layers, read_text
-from matriarch.cli.settings.sources.frameworks import PrismaUrl, prisma_urls
-from matriarch.cli.settings.sources.reference import (
+from matriarch.common.console import warn
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.database_variables import DatabaseSetting, find_settings, is_main_setting, names_other_engine
+from matriarch.common.errors import Refused
+from matriarch.common.prisma_project import find_project
+from matriarch.common.project_folders import project_folders
+from matriarch.migrations.project_tool import ProjectTool
+from matriarch.settings.project import DatabaseChoice, Project
+from matriarch.settings.sources.compose import is_compose
+from matriarch.settings.sources.django import DjangoFailed
+from matriarch.settings.sources.dotenv import is_dotenv, read_dotenv, read_layers, read_text
+from matriarch.settings.sources.frameworks import PrismaUrl, prisma_urls
+from matriarch.settings.sources.reference import (
     Reference,
     application_folder,
     is_source,
@@ -28,13 +35,6 @@ from matriarch.cli.settings.sources.reference import (
     read_urls,
     services_behind,
 )
-from matriarch.cli.terminal import warn
-from matriarch.common.database_url import is_sqlite_url, sqlite_path
-from matriarch.common.database_variables import DatabaseSetting, find_settings, is_main_setting, names_other_engine
-from matriarch.common.errors import Refused
-from matriarch.common.prisma_project import find_project
-from matriarch.common.project_folders import project_folders
-from matriarch.migrations.project_tool import ProjectTool
 from matriarch.sql.url import parse_url
 
 _SQLITE_HEADER = b"SQLite format 3\0"

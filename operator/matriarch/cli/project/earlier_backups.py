@@ -8,20 +8,20 @@ from functools import cache, partial
 from pathlib import Path
 
 from matriarch.cli import terminal
-from matriarch.cli.settings import stores
-from matriarch.cli.settings.project import DatabaseChoice
-from matriarch.cli.standalone.backups.own_backups import own_backups, subject_of
-from matriarch.cli.standalone.backups.own_folder import identify
-from matriarch.cli.standalone.context import STORE_OUTAGE
-from matriarch.cli.terminal import ago, printable
+from matriarch.common.console import ago, printable
 from matriarch.common.errors import MatriarchError
 from matriarch.common.plural import counted
+from matriarch.local.ownership.backups import own_backups, subject_of
+from matriarch.local.ownership.folder import identify
+from matriarch.local.stores import STORE_OUTAGE
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.history import History
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
+from matriarch.settings import stores
+from matriarch.settings.project import DatabaseChoice
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,11 +8,11 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from matriarch.cli.settings.home import PRIVATE_FOLDER
-from matriarch.cli.settings.project import PROJECT_FILE, make_private_folder
-from matriarch.cli.terminal import note, printable, warn
+from matriarch.common.console import note, printable, warn
 from matriarch.common.folder_owner import open_descriptor, open_file
 from matriarch.common.plural import counted
+from matriarch.settings.home import PRIVATE_FOLDER
+from matriarch.settings.project import PROJECT_FILE, make_private_folder
 
 _HEADER = """\
 # Matriarch's settings. Commit this file, and keep secrets in .env or the environment.

@@ -13,20 +13,21 @@ from pathlib import Path
 import typer
 
 from matriarch.cli.project import files
-from matriarch.cli.settings import stores
-from matriarch.cli.settings.acknowledged import setting_with
-from matriarch.cli.settings.home import HOME_SETTING, PRIVATE_FOLDER, STORE, Home, homes_in, is_in_work_tree
-from matriarch.cli.settings.home_files import NO_HOME, copy_store
-from matriarch.cli.settings.project import PROJECT_FILE, DatabaseChoice, Project
-from matriarch.cli.standalone.backups.saved_key import find_unsaved_key, require_saved_key
-from matriarch.cli.standalone.context import STORE_OUTAGE
-from matriarch.cli.terminal import note, printable, usage, warn
+from matriarch.cli.terminal import usage
+from matriarch.common.console import note, printable, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.folder_owner import open_file
 from matriarch.common.reasons import Reason
+from matriarch.local.saved_key import find_unsaved_key, require_saved_key
+from matriarch.local.stores import STORE_OUTAGE
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
+from matriarch.settings import stores
+from matriarch.settings.acknowledged import setting_with
+from matriarch.settings.home import HOME_SETTING, PRIVATE_FOLDER, STORE, Home, homes_in, is_in_work_tree
+from matriarch.settings.home_files import NO_HOME, copy_store
+from matriarch.settings.project import PROJECT_FILE, DatabaseChoice, Project
 
 
 def recover_settings(project: Project) -> Project:

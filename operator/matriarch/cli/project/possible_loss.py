@@ -7,13 +7,14 @@ import sys
 import typer
 
 from matriarch.backup.continuous import tablespace_refusal
-from matriarch.cli.settings.backup import DEFAULT_SCHEDULE, longest_interval, parse_cron
-from matriarch.cli.settings.project import PROJECT_FILE, Project
-from matriarch.cli.settings.variables import Settings
-from matriarch.cli.terminal import note, printable, run, warn
+from matriarch.cli.terminal import run
 from matriarch.common.cancellation import StopFlag
+from matriarch.common.console import note, printable, warn
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError
+from matriarch.settings.backup import DEFAULT_SCHEDULE, longest_interval, parse_cron
+from matriarch.settings.project import PROJECT_FILE, Project
+from matriarch.settings.variables import Settings
 
 CONTINUOUS = "BACKUP_CONTINUOUS"
 _LOGIN = "BACKUP_CONTINUOUS_URL"
@@ -35,7 +36,7 @@ def offer_continuous(project: Project, url: str, *, yes: bool) -> bool:
 async def _find_obstacle(url: str) -> str | None:
     """Check the server and the login as `serve` will. This creates no slot."""
     from matriarch.backup.postgresql.continuous.live_wal import open_live_wal
-    from matriarch.cli.standalone.backups.archived_server import archive_server
+    from matriarch.local.server_facts import archive_server
 
     try:
         async with open_live_wal(archive_server(url), StopFlag()) as live:

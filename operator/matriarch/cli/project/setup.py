@@ -23,26 +23,28 @@ from matriarch.cli.project.candidates import Candidate
 from matriarch.cli.project.choice import choose_database, refuse_if_in_volume, require_published_port
 from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
 from matriarch.cli.project.possible_loss import CONTINUOUS, check_separate_login, describe_loss, offer_continuous
-from matriarch.cli.project.stale_database import record_other_databases
-from matriarch.cli.settings import stores
-from matriarch.cli.settings.home import HOME_SETTING, PRIVATE_FOLDER, URL, data_directory
-from matriarch.cli.settings.home_files import create_home, record_home
-from matriarch.cli.settings.project import PROJECT_FILE, DatabaseChoice, Project
-from matriarch.cli.settings.sources.reference import Reference, resolve
 from matriarch.cli.standalone.backups.create import back_up
-from matriarch.cli.standalone.backups.notification import reporting
-from matriarch.cli.standalone.backups.own_folder import current_folder
-from matriarch.cli.standalone.context import StoreAccess, create_directory
-from matriarch.cli.terminal import note, printable, usage, warn
+from matriarch.cli.standalone.backups.report_backup import reporting
+from matriarch.cli.standalone.context import StoreAccess
+from matriarch.cli.terminal import usage
+from matriarch.common.console import note, printable, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.local.ownership.folder import current_folder
+from matriarch.local.ownership.stale_database import record_other_databases
+from matriarch.local.stores import create_directory
 from matriarch.migrations.project_tool import detect_tool, detect_tools, tool_in
 from matriarch.reports.health import Assessment
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
+from matriarch.settings import stores
+from matriarch.settings.home import HOME_SETTING, PRIVATE_FOLDER, URL, data_directory
+from matriarch.settings.home_files import create_home, record_home
+from matriarch.settings.project import PROJECT_FILE, DatabaseChoice, Project
+from matriarch.settings.sources.reference import Reference, resolve
 from matriarch.sql.server import NoDatabase, Server, choose_server
 
 _PLAIN_RELATIVE_SQLITE_URL = re.compile(r"sqlite:\./[-\w./]+")
@@ -121,9 +123,10 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
 
 async def _assess() -> Assessment:
     from matriarch.cli.serve.options import ServeOptions
-    from matriarch.cli.serve.server import assess_once
+    from matriarch.cli.serve.settings import read_settings
+    from matriarch.serve.server import assess_once
 
-    return await assess_once(ServeOptions())
+    return await assess_once(read_settings(ServeOptions()))
 
 
 def _is_another_application(project: Project) -> bool:

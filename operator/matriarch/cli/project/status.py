@@ -7,11 +7,13 @@ from typing import Any
 from matriarch.cli import terminal
 from matriarch.cli.health_output import advice_lines, assessment_lines
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.overview import overview
-from matriarch.cli.serve.server import local_backend
-from matriarch.cli.serve.settings import Settings, read_settings
+from matriarch.cli.serve.settings import read_settings
+from matriarch.common import console
 from matriarch.common.errors import MatriarchError
+from matriarch.local.configuration import Settings
 from matriarch.reports.health import Assessment
+from matriarch.serve.overview import overview
+from matriarch.serve.server import local_backend
 
 
 def show_status(*, as_json: bool) -> None:
@@ -28,7 +30,7 @@ def show_status(*, as_json: bool) -> None:
     lines = [*assessment_lines(assessment), "", terminal.table(rows[0], rows[1:]), *advice_lines(assessment)]
     terminal.show_result(status, "\n".join(lines), as_json=as_json)
     if backups["reason"] in ("NoBackup", "Overdue"):
-        terminal.note("Run `matriarch backup` now, and keep `matriarch serve` running for the scheduled ones.")
+        console.note("Run `matriarch backup` now, and keep `matriarch serve` running for the scheduled ones.")
     is_ready = all(problem.area != "database" for problem in assessment.problems)
     if not is_ready or assessment.is_data_at_risk:
         raise SystemExit(terminal.Exit.DEGRADED)
@@ -42,7 +44,7 @@ async def _read(settings: Settings) -> dict[str, Any]:
             if current["summary"]["health"] != "unavailable":
                 migrations = await backend.health.migrations.get()
         except MatriarchError as error:
-            terminal.warn(str(error))
+            console.warn(str(error))
         return {
             "assessment": current["assessment"],
             **current["summary"],

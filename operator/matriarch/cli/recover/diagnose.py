@@ -11,8 +11,8 @@ from matriarch.cli.commands.switchover import NEVER_PRIMARY
 from matriarch.cli.kubernetes.cluster import condition, is_true
 from matriarch.cli.kubernetes.pod_client import PodClient
 from matriarch.cli.kubernetes.superuser import superuser_session
-from matriarch.cli.terminal import note, printable
 from matriarch.common import pki
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.cluster import stale_status

@@ -10,7 +10,7 @@ from matriarch.cli.commands.switchover import best_replica, request_promotion
 from matriarch.cli.kubernetes.cluster import get_cluster, is_true
 from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import Context, StepFailed, done
-from matriarch.cli.terminal import note, printable
+from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha import lease_codec
 from matriarch.decide.recover.outcome import StepResult, seconds_between

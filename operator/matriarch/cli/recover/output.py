@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from matriarch.cli.recover.journal import Journal
-from matriarch.cli.terminal import printable, table
+from matriarch.cli.terminal import table
+from matriarch.common.console import printable
 from matriarch.decide.recover.outcome import Measure, data_loss, recovery_time
 from matriarch.kube.client import Object
 

@@ -8,7 +8,7 @@ from matriarch.cli.kubernetes.backups import wait_for
 from matriarch.cli.kubernetes.cluster import API, condition, is_true
 from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import Context, StepFailed, done
-from matriarch.cli.terminal import note, printable
+from matriarch.common.console import note, printable
 from matriarch.common.errors import Unavailable
 from matriarch.decide.recover.outcome import StepResult, restore_loss
 from matriarch.decide.recover.steps import RecoveryStep

@@ -13,7 +13,8 @@ from matriarch.cli.options import RunOptions
 from matriarch.cli.recover import evidence, instances, isolation, output, passwords, restore, sites
 from matriarch.cli.recover.context import Context, StepFailed
 from matriarch.cli.recover.journal import Journal, read_journal, write_journal
-from matriarch.cli.terminal import ago, confirm, note, printable, show, show_json, show_result
+from matriarch.cli.terminal import confirm, show, show_json, show_result
+from matriarch.common.console import ago, note, printable
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.decide.recover.advice import for_restored_sqlite
 from matriarch.decide.recover.outcome import StepResult

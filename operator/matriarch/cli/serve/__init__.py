@@ -1,1 +1,1 @@
-"""`matriarch serve`: the REST API and the dashboard for one database, without Kubernetes."""
+"""The options and settings of `matriarch serve`. The process is in `serve/`."""

@@ -1,19 +1,28 @@
-"""The settings of `matriarch serve`, and of `status` and `dashboard` in a project."""
+"""Read the settings of `matriarch serve`, and of `status` and `dashboard` in a project."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from cronsim import CronSim, CronSimError
+from cronsim import CronSimError
 
-from matriarch.cli.serve.key_watch import KeyWatch
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.settings import stores, variables
-from matriarch.cli.settings.backup import (
+from matriarch.cli.standalone.backups.report_backup import read_notifier
+from matriarch.common.console import warn
+from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
+from matriarch.common.errors import Refused
+from matriarch.common.reasons import Reason
+from matriarch.local.configuration import BackupPolicy, Settings
+from matriarch.local.health.key_watch import KeyWatch
+from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.spec import StoreSpec
+from matriarch.settings import stores, variables
+from matriarch.settings.backup import (
     DEFAULT_SCHEDULE,
     RETENTION_NAMES,
     SYNC_INTERVAL,
@@ -21,22 +30,8 @@ from matriarch.cli.settings.backup import (
     read_retention,
     sync_interval_milliseconds,
 )
-from matriarch.cli.settings.project import Project
-from matriarch.cli.standalone.backups.notification import Notifier, read_notifier
-from matriarch.cli.standalone.backups.own_backups import Subject, subject_of
-from matriarch.cli.terminal import warn
-from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
-from matriarch.common.errors import Refused
-from matriarch.common.reasons import Reason
-from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
-from matriarch.migrations.source import Tool
-from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.spec import Retention, StoreSpec
+from matriarch.settings.project import Project
 
-NO_KEY = (
-    "Backups are encrypted, and no key was given. Restart with --key-file, with BACKUP_ENCRYPTION_KEY set to a key or "
-    "to passphrase:TEXT, or with --unencrypted."
-)
 _POLICY_NAMES = (
     "BACKUP_SCHEDULE",
     *RETENTION_NAMES,
@@ -44,60 +39,6 @@ _POLICY_NAMES = (
     "BACKUP_ENCRYPTION",
     "BACKUP_CONTINUOUS",
 )
-
-
-@dataclass(frozen=True, slots=True)
-class BackupPolicy:
-    cron: str | None
-    """In UTC. None means that there is no schedule."""
-    retention: Retention = field(default_factory=lambda: read_retention(variables.Settings({})))
-    compress: bool = True
-    encrypt: bool = True
-    keys: tuple[Kek, ...] = field(default=(), repr=False)
-    continuous: bool = False
-    sync_interval: float = 30.0
-    """The seconds between two rounds of the continuous backup."""
-
-    @property
-    def retention_days(self) -> int:
-        assert self.retention.days is not None
-        return self.retention.days
-
-    @property
-    def lacks_key(self) -> bool:
-        return self.encrypt and not self.keys
-
-    @property
-    def archive_keys(self) -> tuple[Kek, ...]:
-        """With a key, unencrypted WAL would count as forged."""
-        return self.keys if self.encrypt else ()
-
-    def next_run(self, now: datetime) -> datetime | None:
-        return next(CronSim(self.cron, now), None) if self.cron is not None else None
-
-    def last_run(self, now: datetime) -> datetime | None:
-        return next(CronSim(self.cron, now, reverse=True), None) if self.cron is not None else None
-
-
-@dataclass(frozen=True, slots=True)
-class Settings:
-    url: str = field(repr=False)
-    stores: tuple[StoreSpec, ...]
-    backups: BackupPolicy
-    migrations: Path | None = None
-    tool: Tool = "prisma"
-    allow_restore: bool = False
-    allow_cancel: bool = False
-    databases: tuple[str, ...] = ()  # empty: those that the URL selects
-    is_project: bool = False  # The URL is the application's own, from the settings.
-    restore_command: str | None = None
-    notifier: Notifier | None = None
-    key_watch: KeyWatch | None = field(default=None, compare=False)
-    unused: tuple[str, ...] = ()  # one sentence for each setting that has no effect
-
-    @property
-    def subject(self) -> Subject:
-        return subject_of(self.url, self.databases)
 
 
 def read_settings(options: ServeOptions) -> Settings:

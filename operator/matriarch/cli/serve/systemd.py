@@ -10,10 +10,11 @@ from pathlib import Path
 
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.token_file import read_token
-from matriarch.cli.settings.home import HOME_SETTING
-from matriarch.cli.settings.project import PROJECT_FILE, Project
-from matriarch.cli.terminal import usage, warn
+from matriarch.cli.terminal import usage
+from matriarch.common.console import warn
 from matriarch.common.database_url import is_sqlite_url
+from matriarch.settings.home import HOME_SETTING
+from matriarch.settings.project import PROJECT_FILE, Project
 
 
 def project_unit(options: ServeOptions) -> str:

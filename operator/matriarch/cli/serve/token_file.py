@@ -5,10 +5,10 @@ from __future__ import annotations
 import stat
 from pathlib import Path
 
-from matriarch.cli.settings.project import read_file
-from matriarch.cli.settings.variables import bad_value
-from matriarch.cli.terminal import warn
+from matriarch.common.console import warn
 from matriarch.common.text_files import decode_utf8
+from matriarch.settings.project import read_file
+from matriarch.settings.variables import bad_value
 from matriarch.web.callers import bearer
 
 MAX_LENGTH = 4096  # The server refuses header lines of more than 8 KiB.

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from matriarch.cli.settings import backup
-from matriarch.cli.settings.variables import Settings, bad_value
 from matriarch.cli.settings_import.manifests import Object, manifest
 from matriarch.common.errors import Refused
 from matriarch.decide.backup.encryption import default_secret_name
 from matriarch.repository.crypto import passphrase
 from matriarch.repository.crypto.keys import ENVIRONMENT, key_warning
+from matriarch.settings import backup
+from matriarch.settings.variables import Settings, bad_value
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from matriarch.cli.settings.backup import longest_interval
 from matriarch.cli.settings_import.backup import BackupResources
 from matriarch.cli.settings_import.manifests import Object, manifest
 from matriarch.common.progress import duration
+from matriarch.settings.backup import longest_interval
 
 _ONE_PRIMARY = ("primary-replica", "master-slave")
 _DEFAULT_SYNC_MILLISECONDS = 30_000

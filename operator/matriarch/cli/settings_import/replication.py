@@ -7,9 +7,9 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from matriarch.cli.settings.backup import sync_interval_milliseconds
-from matriarch.cli.settings.variables import Settings, bad_value, quoted
 from matriarch.cli.settings_import.manifests import Object
+from matriarch.settings.backup import sync_interval_milliseconds
+from matriarch.settings.variables import Settings, bad_value, quoted
 
 NAMES = frozenset(
     {

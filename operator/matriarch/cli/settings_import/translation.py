@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from matriarch.cli.settings.backup import LOCAL_NAMES, NAMES, RETENTION_NAMES, read_azure
-from matriarch.cli.settings.variables import Notes, Settings
 from matriarch.cli.settings_import import backup, replication
 from matriarch.cli.settings_import.manifests import Object, manifest
 from matriarch.cli.settings_import.protection import protect
 from matriarch.common.errors import Refused
+from matriarch.settings.backup import LOCAL_NAMES, NAMES, RETENTION_NAMES, read_azure
+from matriarch.settings.variables import Notes, Settings
 
 _NAMES = sorted(NAMES | replication.NAMES)
 _ONLY_LOCAL_NAMES = LOCAL_NAMES - {"BACKUP_S3_ENDPOINT", "BACKUP_CONTINUOUS", *RETENTION_NAMES}

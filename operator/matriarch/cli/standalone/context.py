@@ -8,7 +8,6 @@ import json
 import sys
 from collections.abc import Callable, Coroutine, Sequence
 from functools import cache, cached_property, partial
-from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
@@ -16,23 +15,17 @@ import msgspec
 from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.cli import terminal
 from matriarch.cli.options import StoreOptions, parse_rate
-from matriarch.cli.settings import stores
-from matriarch.cli.settings.home import PRIVATE_FOLDER
-from matriarch.cli.settings.home_files import require_lasting_home, update_home
-from matriarch.cli.settings.project import Project, make_private_folder
-from matriarch.cli.settings.variables import BOOLEANS
-from matriarch.cli.standalone.backups.outcomes import was_directory_used
-from matriarch.cli.standalone.backups.own_backups import Subject, own_backups, subject_of
-from matriarch.cli.standalone.backups.own_folder import folder_for_backup, shared_prefix_warnings
-from matriarch.cli.standalone.backups.shrinking import refuse_if_emptied, warn_if_shrunk
 from matriarch.cli.standalone.store_choice import choose_store
-from matriarch.cli.standalone.transfer import Transfer
-from matriarch.cli.terminal import note, warn
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.console import note, warn
 from matriarch.common.errors import MatriarchError, Refused
-from matriarch.common.folder_owner import make_folder
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
+from matriarch.local.ownership.backups import Subject, own_backups, subject_of
+from matriarch.local.ownership.folder import folder_for_backup, shared_prefix_warnings
+from matriarch.local.shrinking import refuse_if_emptied, warn_if_shrunk
+from matriarch.local.stores import STORE_OUTAGE, create_directory
+from matriarch.local.transfer import Transfer
 from matriarch.repository import generations
 from matriarch.repository.catalog import BackupFilter, Kind, every_backup
 from matriarch.repository.crypto.keys import Kek
@@ -47,34 +40,11 @@ from matriarch.repository.ownership import only_cluster
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
+from matriarch.settings import stores
+from matriarch.settings.project import Project
+from matriarch.settings.variables import BOOLEANS
 
 T = TypeVar("T")
-
-STORE_OUTAGE = 3.0  # seconds for which a query retries an unavailable store, when waiting would not help
-
-
-def create_directory(spec: StoreSpec, *, in_empty_parent: bool = True) -> bool:
-    """Prepare the project's home and a local store's directory for a backup. Return whether the latter was created.
-
-    A missing parent suggests a typing error or an unmounted volume, and an empty one may be a mount point. The store's
-    own check then reports the missing directory. `in_empty_parent` does not apply to a store that has had backups.
-    """
-    project = Project.find()
-    is_in_home = spec.local is not None and Path(spec.local.path).parent == project.home.path
-    if is_in_home:
-        require_lasting_home(project)
-    update_home(project, is_store=is_in_home)
-    if spec.local is not None:
-        path = Path(spec.local.path)
-        with contextlib.suppress(OSError):
-            is_private = path.parent.name == PRIVATE_FOLDER.name
-            if is_private:
-                make_private_folder(path.parent)
-            may_be_new = in_empty_parent and (is_private or is_in_home or not was_directory_used(spec.local.path))
-            if may_be_new or any(path.parent.iterdir()) or path.parent.is_mount() or path.parent == Path.cwd():
-                make_folder(path, 0o700, parents=False, exist_ok=False)
-                return True
-    return False
 
 
 class StoreAccess:

@@ -20,20 +20,8 @@ from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, ch
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.problems import checks_of, with_problems
 from matriarch.cli.doctor.replication import ReplicationFacts, check_replication
-from matriarch.cli.project.stale_database import require_current_database
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.server import assess_once
-from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.stores import choose_stores, is_on, read_keys, unused_settings
-from matriarch.cli.standalone.backups.own_backups import own_backups, subject_of
-from matriarch.cli.standalone.backups.own_folder import current_folder
-from matriarch.cli.standalone.backups.preconditions import check_next_backup
-from matriarch.cli.standalone.backups.shrinking import (
-    check_new_backup,
-)
-from matriarch.cli.standalone.context import STORE_OUTAGE
-from matriarch.cli.standalone.insights import open_source
-from matriarch.cli.standalone.replication_state import read_replication
+from matriarch.cli.serve.settings import read_settings
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
@@ -43,6 +31,14 @@ from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import find_problems, node_conditions
 from matriarch.insights.postgresql.reader import ERRORS
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.health.preconditions import check_next_backup
+from matriarch.local.health.replication import read_replication
+from matriarch.local.insights import open_source
+from matriarch.local.ownership.backups import own_backups, subject_of
+from matriarch.local.ownership.folder import current_folder
+from matriarch.local.ownership.stale_database import require_current_database
+from matriarch.local.shrinking import check_new_backup
+from matriarch.local.stores import STORE_OUTAGE
 from matriarch.migrations.database import open_database
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.plan import Plan, read_plan
@@ -58,6 +54,9 @@ from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store, clock_warnings
 from matriarch.repository.stores.factory import open_store
+from matriarch.serve.server import assess_once
+from matriarch.settings.project import Project
+from matriarch.settings.stores import choose_stores, is_on, read_keys, unused_settings
 from matriarch.sql.server import Server
 
 _MAX_LISTED = 10  # items that are reported individually
@@ -92,7 +91,7 @@ async def _assess_project(subject: Subject) -> Assessment | None:
     if not subject.is_project or subject.url is None:
         return None
     try:
-        return await assess_once(ServeOptions(endpoint=subject.endpoint, migrations=subject.migrations))
+        return await assess_once(read_settings(ServeOptions(endpoint=subject.endpoint, migrations=subject.migrations)))
     except Refused:  # A setting is invalid. The checks report it, if it concerns them.
         return None
 

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from matriarch.cli import insights_output, terminal
 from matriarch.cli.doctor.check import Area
 from matriarch.cli.standalone.doctor import Subject, diagnose
-from matriarch.cli.standalone.insights import open_source
+from matriarch.common import console
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.maintenance.cleanup import parse_cleanup
@@ -19,6 +19,7 @@ from matriarch.decide.maintenance.tasks import of_kind
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.source import Source
 from matriarch.jobs.maintenance_spec import MaintainTask
+from matriarch.local.insights import open_source
 from matriarch.maintenance.postgresql import APPLICATION_NAME, PostgresDatabase
 from matriarch.maintenance.runner import Database, Runner
 from matriarch.maintenance.sqlite import SqliteDatabase
@@ -70,7 +71,7 @@ def maintain_database(url: str, options: Options) -> RunReport:
 
     parts = terminal.run(
         insights_output.with_printable_errors(work()),
-        line=lambda: terminal.printable(runner.pace.activity),
+        line=lambda: console.printable(runner.pace.activity),
         interrupted="the work that was finished stays in effect",
     )
     begin, end = (f"{time:%Y-%m-%dT%H:%M:%SZ}" for time in (started, datetime.now(UTC)))

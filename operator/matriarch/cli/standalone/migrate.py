@@ -13,7 +13,8 @@ import msgspec
 
 from matriarch.cli import terminal
 from matriarch.cli.standalone import migration_report as report
-from matriarch.cli.terminal import Exit, note, printable, show, show_json, show_result, warn
+from matriarch.cli.terminal import Exit, show, show_json, show_result
+from matriarch.common.console import note, printable, warn
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
 from matriarch.common.errors import MatriarchError, NextStep, Refused, Unavailable
 from matriarch.common.plural import counted

@@ -13,14 +13,15 @@ from typing import Literal
 from matriarch.backup.postgresql.drill.isolation import UNCONFINED
 from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.standalone.backups.own_folder import folder_for_backup
-from matriarch.cli.standalone.context import StoreAccess, create_directory
-from matriarch.cli.standalone.transfer import Transfer
-from matriarch.cli.terminal import warn
+from matriarch.cli.standalone.context import StoreAccess
+from matriarch.common.console import warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.ownership.folder import folder_for_backup
+from matriarch.local.stores import create_directory
+from matriarch.local.transfer import Transfer
 from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.deploy import ProgressCallback
 from matriarch.migrations.rehearsal import Rehearsal, rehearse

@@ -17,13 +17,14 @@ from matriarch.cli.standalone.migrate import Target
 from matriarch.cli.standalone.migration_backup import back_up, copy_options
 from matriarch.cli.standalone.migration_check_report import format_markdown, format_text
 from matriarch.cli.standalone.migration_safeguard import Safeguard, databases_at_risk
-from matriarch.cli.standalone.transfer import Transfer
+from matriarch.common import console
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.transfer import Transfer
 from matriarch.migrations.check import CheckOptions, CheckReport, check_command, check_source
 from matriarch.migrations.deploy import DeployProgress
 from matriarch.migrations.other_tools.local_command import LocalCommand
@@ -94,7 +95,7 @@ def check(
         if warning in tracker.warnings_of(UNCONFINED):  # The reviewer of a pull request sees only the report.
             report.warnings.append(warning)
         else:
-            terminal.warn(warning)
+            console.warn(warning)
     if output == "json":
         failed = None if error is None else {"reason": getattr(error, "reason", ""), "message": str(error)}
         terminal.show_json({"safe": error is None, **msgspec.to_builtins(report), "error": failed})
@@ -140,7 +141,7 @@ async def _make_copy(
             tracker=tracker,
             stop=stop,
         ) as copy:
-            report.checked_on = f"{backup.name}, taken {terminal.ago(backup.started)}"
+            report.checked_on = f"{backup.name}, taken {console.ago(backup.started)}"
             if copy.superuser is not None:
                 server = Server.from_url(copy.url)
                 report.checked_on += f" (database {server.database}, role {server.settings['user']})"

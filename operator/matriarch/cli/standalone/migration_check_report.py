@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable, Sequence
 
 from matriarch.cli.standalone.migration_report import REHEARSAL_COLUMNS, describe_finding, rehearsal_rows
-from matriarch.cli.terminal import printable, table
+from matriarch.cli.terminal import table
+from matriarch.common.console import printable
 from matriarch.common.errors import MatriarchError
 from matriarch.migrations.check import CheckReport
 

@@ -12,6 +12,7 @@ from matriarch.cli import terminal
 from matriarch.cli.standalone.migrate import DeployDisplay, advising_no_rehearse
 from matriarch.cli.standalone.migration_backup import MigrationBackup
 from matriarch.cli.standalone.migration_report import format_invalid_indexes, format_rehearsal
+from matriarch.common import console
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.decide.migration.rehearsal import should_rehearse
 from matriarch.migrations.database import Database, open_database
@@ -45,7 +46,7 @@ async def _settings_for_deploy(
     if settings.arguments(command.words) != list(command.words):
         replaced.append("its arguments")
     if replaced:
-        terminal.note(terminal.printable(f"the command gets {database.description} in {', '.join(replaced)}"))
+        console.note(console.printable(f"the command gets {database.description} in {', '.join(replaced)}"))
     return settings
 
 
@@ -68,7 +69,7 @@ def deploy(
         name = await display.back_up(backup, url)
         with advising_no_rehearse():
             display.line = lambda: "Rehearsing the command"
-            advise = partial(terminal.note, f"If the command has changed the real database, restore {name}.")
+            advise = partial(console.note, f"If the command has changed the real database, restore {name}.")
             async with backup.restore(name, url, loopback=True) as copy, target.watch_rehearsal(copy.url):
                 rehearsal = await command.rehearse(copy, backup.scratch, sys.stderr.write, on_copy_missed=advise)
             if failure := rehearsal.failure:  # The tool's output may have credentials, so it stays out of the JSON.
@@ -110,13 +111,13 @@ def deploy(
                 display.command = applied
                 display.print(f"The command succeeded in {applied.seconds:.2f} s.")
                 if not has_changed and not is_rehearsed:
-                    terminal.note(
+                    console.note(
                         f"No change was seen in the columns or the migration history of {database.description}. "
                         "If migrations were pending, check which database the command uses."
                     )
                 with contextlib.suppress(MatriarchError):  # A lost connection must not hide the outcome.
                     for warning in format_invalid_indexes(await database.invalid_indexes()):
-                        terminal.note(warning)
+                        console.note(warning)
         except MatriarchError as error:
             return error
         return None

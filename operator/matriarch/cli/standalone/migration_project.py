@@ -9,10 +9,9 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from matriarch.cli.settings.project import DatabaseChoice, Project
-from matriarch.cli.settings.sources.dotenv import read_layers, read_values
 from matriarch.cli.standalone.migrate import Target
-from matriarch.cli.terminal import note, usage
+from matriarch.cli.terminal import usage
+from matriarch.common.console import note
 from matriarch.common.errors import Refused
 from matriarch.common.prisma_project import package_folder
 from matriarch.migrations.database import Timeouts
@@ -20,6 +19,8 @@ from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.other_tools.redirection import ApplicationSettings
 from matriarch.migrations.project_tool import PRISMA_8, detect_tool, detect_tools, tool_in, why_no_files
 from matriarch.migrations.source import Tool
+from matriarch.settings.project import DatabaseChoice, Project
+from matriarch.settings.sources.dotenv import read_layers, read_values
 
 if TYPE_CHECKING:  # It loads the backup engines.
     from matriarch.migrations.other_tools.local_command import LocalCommand

@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from matriarch.cli.terminal import ago, printable, table
+from matriarch.cli.terminal import table
+from matriarch.common.console import ago, printable
 from matriarch.migrations.history import MigrationStatus
 from matriarch.migrations.lint import Finding
 from matriarch.migrations.plan import Plan

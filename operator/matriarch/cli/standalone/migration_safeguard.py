@@ -14,25 +14,25 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.settings.project import DatabaseChoice, Project
-from matriarch.cli.settings.sources.dotenv import read_values
-from matriarch.cli.standalone.backups.own_folder import folder_for_backup
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.standalone.migration_backup import back_up
-from matriarch.cli.standalone.transfer import Transfer
-from matriarch.cli.terminal import note, printable
 from matriarch.common.cancellation import StopFlag
+from matriarch.common.console import note, printable
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.ownership.folder import folder_for_backup
+from matriarch.local.transfer import Transfer
 from matriarch.migrations.database import open_database
 from matriarch.migrations.other_tools.local_command import LocalCommand
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
+from matriarch.settings.project import DatabaseChoice, Project
+from matriarch.settings.sources.dotenv import read_values
 
 _READ_TIMEOUT = 60  # seconds
 

@@ -12,22 +12,24 @@ from typing import Literal, TextIO
 from zoneinfo import ZoneInfo
 
 from matriarch.cli import terminal
-from matriarch.cli.project.handover import continue_backups
-from matriarch.cli.project.stale_database import record_move, steps_after_move
-from matriarch.cli.settings.project import DatabaseChoice, Project
+from matriarch.cli.project.after_restore import continue_backups
 from matriarch.cli.standalone import move_report
-from matriarch.cli.terminal import Exit, usage, warn
+from matriarch.cli.terminal import Exit, usage
+from matriarch.common import console
+from matriarch.common.console import warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.epoch_units import Unit
+from matriarch.local.ownership.stale_database import record_move, steps_after_move
 from matriarch.move.findings import Findings
 from matriarch.move.options import Options
 from matriarch.move.run import MoveResult, Outcome, move_database, target_has_rows
 from matriarch.move.schema.create import derive_schema
 from matriarch.move.source import open_source
 from matriarch.postgres.sql import quote
+from matriarch.settings.project import DatabaseChoice, Project
 from matriarch.sql.server import Server
 
 
@@ -126,7 +128,7 @@ def move(
         problem = f"The check found problems, so no rows were moved. Correct them and run the command again.{advice}"
         terminal.fail(Refused(problem, reason=Outcome.CHECK_FAILED))
     if result.source_changed and not options.check_only:
-        terminal.note(
+        console.note(
             f"warning: {path} was written to during the move, and those writes are not in the target. Stop the "
             f"application, then run the move again with --replace '*'. [{Reason.SOURCE_CHANGED}]"
         )
@@ -146,7 +148,7 @@ def _continue_project_backups(source: Path, target_url: str) -> None:
     except Refused:  # The move itself needs no settings.
         return
     if is_source:
-        terminal.note(terminal.printable(f"Backups still read the SQLite file. {steps_after_move(project)}"))
+        console.note(console.printable(f"Backups still read the SQLite file. {steps_after_move(project)}"))
         try:
             record_move(project, database)
         except OSError as error:

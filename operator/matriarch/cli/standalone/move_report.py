@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from matriarch.cli import terminal
-from matriarch.cli.terminal import note, printable
+from matriarch.common.console import note, printable
 from matriarch.common.plural import counted
 from matriarch.move.check import TableResult
 from matriarch.move.findings import Finding, Findings, Notice, format_key, shorten_key

@@ -9,6 +9,7 @@ from dataclasses import asdict, replace
 import typer
 
 from matriarch.cli import terminal
+from matriarch.common import console
 from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, duration, size
@@ -43,12 +44,12 @@ def run(action: str, source: str, target: str, options: Options, *, yes: bool, a
 
     def show_warnings() -> None:
         while tracker.warnings:
-            terminal.note(terminal.printable(f"warning: {tracker.warnings.pop(0)}"))
+            console.note(console.printable(f"warning: {tracker.warnings.pop(0)}"))
 
     def confirm(text: str) -> None:
         show_warnings()
         for part in text.split("\n"):
-            terminal.note(terminal.printable(part))
+            console.note(console.printable(part))
         if not yes:
             _ask()
 
@@ -104,7 +105,7 @@ def show_verification(result: Verification, *, as_json: bool = False) -> None:
         terminal.show_json(asdict(result))
         return
     for difference in result.differences:
-        terminal.show(terminal.printable(difference))
+        terminal.show(console.printable(difference))
     terminal.show(
         f"Compared {result.schema_objects:,} schema entries, and {counted(result.rows, 'row', ',')} in "
         f"{counted(result.tables, 'table')}. "
@@ -136,9 +137,9 @@ def show_status(status: ImportStatus, *, as_json: bool = False, tables: bool = T
     }
     for label, value in facts.items():
         if value:
-            terminal.show(terminal.printable(f"{label}: {value}"))
+            terminal.show(console.printable(f"{label}: {value}"))
     for warning in status.warnings:
-        terminal.show(terminal.printable(f"warning: {warning}"))
+        terminal.show(console.printable(f"warning: {warning}"))
     for problem in status.problems:
         _show_finding(problem)
     if status.phase in _NEXT_STEP and not status.problems:
@@ -151,6 +152,6 @@ def _for_command(findings: tuple[Finding, ...]) -> tuple[Finding, ...]:
 
 def _show_finding(finding: Finding) -> None:
     label = "needs --yes" if finding.severity == "consent" else finding.severity
-    terminal.show(terminal.printable(f"{label}: {finding.message} [{finding.reason}]"))
+    terminal.show(console.printable(f"{label}: {finding.message} [{finding.reason}]"))
     if fix := finding.next_step.command:
-        terminal.show(terminal.printable(f"  {fix}"))
+        terminal.show(console.printable(f"  {fix}"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from matriarch.cli.terminal import note, warn
+from matriarch.common.console import note, warn
 from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog

@@ -10,8 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from matriarch.backup.postgresql.recovery.source import RecoverySource
-from matriarch.cli.settings.project import DatabaseChoice
-from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, archive_server, find_own_archive
+from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, find_own_archive
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.undo_options import UndoOptions
 from matriarch.cli.undo_output import show_report
@@ -19,6 +18,8 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import time_limit
 from matriarch.jobs.live_spec import UndoReport, UndoTask
+from matriarch.local.server_facts import archive_server
+from matriarch.settings.project import DatabaseChoice
 from matriarch.sql.server import Server
 from matriarch.undo import run as engine
 

@@ -10,13 +10,13 @@ import asyncpg
 import pytest
 
 from matriarch.cli.standalone.backups import logical_restore
-from matriarch.cli.standalone.transfer import Transfer
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.spec import RestoreTask
+from matriarch.local.transfer import Transfer
 from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.postgres.config.preload import CLOSED, PAUSE_JOBS
 from matriarch.repository.names import new_id

@@ -14,7 +14,6 @@ from botocore.exceptions import ClientError
 from dev.servers.s3 import S3Server
 from matriarch.backup.postgresql.load import loader
 from matriarch.backup.postgresql.recovery.unpacking import verify as verify_physical
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
@@ -24,6 +23,7 @@ from matriarch.repository.stores import s3
 from matriarch.repository.stores.base import ObjectExists, Store
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.s3 import S3
+from matriarch.settings.store_url import parse_store
 from tests.postgres.backup.bed import KEY, Postgres, make_backup, s3_spec
 from tests.postgres.backup.physbed import physical_backup
 

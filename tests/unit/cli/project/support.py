@@ -10,7 +10,7 @@ import pytest
 from typer.testing import CliRunner
 
 from matriarch.cli.main import build_app
-from matriarch.cli.settings.project import Project
+from matriarch.settings.project import Project
 from tests.sqlite.support import NOTES, execute
 
 KEY = "5f" * 16 + "0123456789abcdef" * 2

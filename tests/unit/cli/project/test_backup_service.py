@@ -7,9 +7,9 @@ import pytest
 import yaml
 
 from matriarch.cli.project.backup_service import locate_in_volume
-from matriarch.cli.settings.sources import compose_program, reference
-from matriarch.cli.settings.sources.compose import Service
 from matriarch.cli.terminal import Exit
+from matriarch.settings.sources import compose_program, reference
+from matriarch.settings.sources.compose import Service
 from tests.sqlite.support import NOTES, execute
 from tests.unit.cli.project.support import run
 

@@ -10,13 +10,13 @@ import typer
 
 from dev.host import run as run_program
 from matriarch.cli.project.choice import choose_database
-from matriarch.cli.settings.env_file import read_variables
-from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.sources import reference
 from matriarch.cli.standalone.migration_project import choose_command, choose_files
 from matriarch.common.database_variables import find_settings
 from matriarch.migrations.database import Timeouts
 from matriarch.migrations.project_tool import detect_tool
+from matriarch.settings.env_file import read_variables
+from matriarch.settings.project import Project
+from matriarch.settings.sources import reference
 from tests.sqlite.support import NOTES, execute
 from tests.unit.cli.project.support import json_output, run
 

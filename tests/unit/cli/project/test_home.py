@@ -11,7 +11,7 @@ import typer
 
 from dev.host import run as run_program
 from matriarch.cli.project.setup import set_up
-from matriarch.cli.settings.project import Project
+from matriarch.settings.project import Project
 from tests.sqlite.support import NOTES, execute, query
 from tests.unit.cli.project.support import KEY, in_home, json_output, run
 

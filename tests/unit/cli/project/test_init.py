@@ -14,9 +14,9 @@ from matriarch.cli.project.choice import choose_database
 from matriarch.cli.project.setup import set_up
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.settings import read_settings
-from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.sources.django import django_url
 from matriarch.cli.terminal import Exit
+from matriarch.settings.project import Project
+from matriarch.settings.sources.django import django_url
 from matriarch.sql.url import parse_url
 from tests.sqlite.support import NOTES, execute, query
 from tests.unit.cli.project.support import URL, in_home, json_output, run

@@ -8,9 +8,9 @@ import pytest
 
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.settings import read_settings
-from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.stores import address, choose_stores
 from matriarch.repository.stores.azure_credentials import find_credential
+from matriarch.settings.project import Project
+from matriarch.settings.stores import address, choose_stores
 from tests.unit.cli.project.support import KEY, URL, json_output, run
 
 

@@ -5,11 +5,11 @@ from types import SimpleNamespace
 import pytest
 
 from matriarch.backup.continuous import ContinuousState
-from matriarch.cli.serve import continuous
-from matriarch.cli.serve.operations import Operations
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.settings import read_settings
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.serve import continuous
+from matriarch.serve.operations import Operations
 
 
 @pytest.fixture

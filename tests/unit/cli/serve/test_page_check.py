@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from matriarch.cli.serve import backend, sqlite
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.server import local_backend
 from matriarch.cli.serve.settings import read_settings
+from matriarch.serve import backend, sqlite
+from matriarch.serve.server import local_backend
 from tests.sqlite.support import execute
 
 # A time limit is noticed only after some thousand steps.

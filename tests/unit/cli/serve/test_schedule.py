@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from matriarch.cli.serve import schedule
 from matriarch.cli.serve.settings import backup_policy
-from matriarch.cli.serve.store_reader import StoreContents
 from matriarch.common.cache import Cached
+from matriarch.local.health.store_reader import StoreContents
+from matriarch.serve import schedule
 
 START = datetime(2026, 3, 1, 1, 59, tzinfo=UTC)
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.cli.settings.env_file import parse_env_files
 from matriarch.common.errors import Refused
+from matriarch.settings.env_file import parse_env_files
 
 SAMPLE = "".join((Path(__file__).parent / name).read_text() for name in ("backup.env", "replication.env"))
 

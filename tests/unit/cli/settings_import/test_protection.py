@@ -5,9 +5,9 @@ import pytest
 from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.stores import BackupSettings
 from matriarch.api.model import refusals
-from matriarch.cli.settings.backup import longest_interval
 from matriarch.cli.settings_import.translation import translate
 from matriarch.common.errors import Refused
+from matriarch.settings.backup import longest_interval
 
 BUCKET = {"BACKUP_S3_BUCKET": "acme", "BACKUP_RETENTION_DAYS": "7"}
 ARCHIVE = {"store": "s3", "recoveryWindowDays": 7}

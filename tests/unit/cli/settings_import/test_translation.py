@@ -12,11 +12,11 @@ from matriarch.api.backup.schedule import BackupSchedule
 from matriarch.api.backup.stores import BackupSettings
 from matriarch.api.cluster.replication import Replication
 from matriarch.api.model import refusals
-from matriarch.cli.settings import backup as backup_settings
 from matriarch.cli.settings_import.replication import fit_to_cluster
 from matriarch.cli.settings_import.translation import translate
 from matriarch.common.errors import Refused
 from matriarch.repository.crypto.keys import Kek, PassphraseKey
+from matriarch.settings import backup as backup_settings
 
 KEY = "aGVsbG8gd29ybGQgaGVsbG8gd29ybGQgaGVsbG8gd28="
 S3 = {"BACKUP_S3_BUCKET": "acme", "BACKUP_S3_ACCESS_KEY": "a", "BACKUP_S3_SECRET_KEY": "b"}

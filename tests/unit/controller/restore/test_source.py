@@ -11,7 +11,6 @@ import pytest
 from matriarch.api.backup.spec import Backup
 from matriarch.api.restore import Restore
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -27,6 +26,7 @@ from matriarch.jobs.spec import JobSpec, VerifyTask
 from matriarch.repository import ownership
 from matriarch.repository.spec import ClusterIdentity, LocalStore, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
+from matriarch.settings.store_url import parse_store
 from tests.unit.support.restore_world import NOW, facts
 from tests.unit.support.stored_backups import SYSTEM, add_backup
 

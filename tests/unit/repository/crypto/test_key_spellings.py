@@ -8,9 +8,9 @@ import runpy
 import pytest
 
 from dev.host import PROJECT
-from matriarch.cli.settings.backup import parse_key, stored_key
 from matriarch.common.errors import Refused
 from matriarch.repository.crypto.keys import Dek, Kek, LocalKey, open_slots
+from matriarch.settings.backup import parse_key, stored_key
 
 SECRET = bytes(range(100, 132))
 TEXT = "0123456789abcdefghijklmnopqrstuv"

@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from matriarch.backup.sqlite.litestream.config import restore_config
-from matriarch.cli.settings.store_url import parse_store
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.repository.spec import AzureStore, StoreSpec
 from matriarch.repository.stores.azure_client import make_client
 from matriarch.repository.stores.azure_credentials import VARIABLES, AzureCredential, parse_credential
 from matriarch.repository.stores.azure_errors import RequestFailed, explain
 from matriarch.repository.stores.factory import open_store
+from matriarch.settings.store_url import parse_store
 
 KEY = "SECRETab+/cd3w=="
 SAS = "sp=rwdl&se=2030-01-01T00:00:00Z&sv=2024-11-04&sr=c&sig=SECRET%2B%3D"
@@ -136,7 +136,7 @@ def test_litestream_refuses_the_store() -> None:
 def test_the_library_is_not_imported_until_the_store_is_opened() -> None:
     program = (
         "import sys, matriarch.cli.main, matriarch.agent.main, matriarch.cli.settings_import.backup\n"
-        "from matriarch.cli.settings.store_url import parse_store\n"
+        "from matriarch.settings.store_url import parse_store\n"
         "parse_store('azure://acme/backups', None)\n"
         "assert 'azure' not in sys.modules"
     )

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 
+from matriarch.backup.continuous import StreamEnd
 from matriarch.backup.postgresql.continuous.folder import good_bases
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
 from matriarch.backup.postgresql.wal_archive.listing import read_listing, read_segment
@@ -52,6 +53,11 @@ def last_caught_up(store: Store, keys: tuple[Kek, ...]) -> CaughtUp | None:
 
 
 def restorable_until(store: Store, keys: tuple[Kek, ...]) -> datetime | None:
+    end = stream_end(store, keys)
+    return end.until if end else None
+
+
+def stream_end(store: Store, keys: tuple[Kek, ...]) -> StreamEnd | None:
     """Return a time up to which a recovery gets every commit, or None without WAL or a good base backup.
 
     The time of an upload proves nothing, because a backlog arrives long after it was written. Only the WAL after the
@@ -77,4 +83,4 @@ def restorable_until(store: Store, keys: tuple[Kek, ...]) -> datetime | None:
             read = partial(read_segment, store, listing, keys, system)
             if (commit := last_replayable_commit(read, listing.segment(*connected.last_segment).name)) is not None:
                 times.append(commit)
-    return max(times)
+    return StreamEnd(max(times), connected.gap)

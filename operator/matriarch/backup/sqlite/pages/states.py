@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 
+from matriarch.backup.continuous import StreamEnd
 from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
@@ -67,8 +68,8 @@ def find_state(newest_first: Iterable[Located], target: datetime | None) -> Stor
     return StoredState(store, manifest, state, bases)
 
 
-def restorable_until(store: Store, newest_first: Iterable[Manifest]) -> datetime | None:
-    """Return the time up to which the newest chain can be restored, or None if no recent backup has a chain.
+def stream_end(store: Store, newest_first: Iterable[Manifest]) -> StreamEnd | None:
+    """Return how far the newest chain can be restored, or None if no recent backup has a chain.
 
     `newest_first` has the backups of one database in this store. While the database is idle, the result is about a
     minute behind its writer's own recovery point.
@@ -79,8 +80,14 @@ def restorable_until(store: Store, newest_first: Iterable[Manifest]) -> datetime
         chains = page_chains.read_base(store, manifest).chains
         times = [until for chain in chains if (until := chain.restorable_until) is not None]
         if times and is_good_base(store, manifest):
-            return max(times)
+            missing = max(chains, key=lambda chain: chain.end).missing
+            return StreamEnd(max(times), f"The change set {missing} is missing." if missing else "")
     return None
+
+
+def restorable_until(store: Store, newest_first: Iterable[Manifest]) -> datetime | None:
+    end = stream_end(store, newest_first)
+    return end.until if end else None
 
 
 def refuse_emptied_state(state: StoredState, newest_first: Iterable[Located], options: str) -> None:

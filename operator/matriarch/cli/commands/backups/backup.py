@@ -13,11 +13,13 @@ from matriarch.cli import modes
 from matriarch.cli.backup_options import BackupOptions, ExpireOptions, VerifyOptions
 from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
 from matriarch.cli.options import CatalogOptions, Name, Namespace, Yes, parse_rate
-from matriarch.cli.settings.project import DatabaseChoice, Project
-from matriarch.cli.standalone.backups.notification import BackupReport, reporting, send_test
-from matriarch.cli.terminal import Exit, show_result, usage, warn
+from matriarch.cli.standalone.backups.report_backup import reporting, send_test
+from matriarch.cli.terminal import Exit, show_result, usage
+from matriarch.common.console import warn
 from matriarch.common.errors import Refused
+from matriarch.local.notification import BackupReport
 from matriarch.reports.health import Assessment
+from matriarch.settings.project import DatabaseChoice, Project
 
 
 def backup(context: typer.Context, options: BackupOptions) -> None:
@@ -87,7 +89,8 @@ def _back_up(context: typer.Context, options: BackupOptions, report: BackupRepor
 
 async def _assess(options: BackupOptions) -> Assessment:
     from matriarch.cli.serve.options import ServeOptions
-    from matriarch.cli.serve.server import assess_once
+    from matriarch.cli.serve.settings import read_settings
+    from matriarch.serve.server import assess_once
 
     same_backups = ServeOptions(
         url=options.url,
@@ -96,7 +99,7 @@ async def _assess(options: BackupOptions) -> Assessment:
         key_file=options.key_file,
         unencrypted=options.unencrypted,
     )
-    return await assess_once(same_backups)
+    return await assess_once(read_settings(same_backups))
 
 
 def _warn_of_other_server(source: DatabaseChoice) -> None:
@@ -113,7 +116,7 @@ def _warn_of_other_server(source: DatabaseChoice) -> None:
 
 def _report_stale_database(url: str) -> None:
     """The backup is taken first, because the application may still use this database."""
-    from matriarch.cli.project.stale_database import has_saved_copy, require_current_database
+    from matriarch.local.ownership.stale_database import has_saved_copy, require_current_database
 
     project = Project.find()
     try:

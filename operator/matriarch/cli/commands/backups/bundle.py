@@ -9,7 +9,8 @@ from pathlib import Path
 
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import note, show, usage
+from matriarch.cli.terminal import show, usage
+from matriarch.common.console import note
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog, ownership

@@ -19,20 +19,23 @@ from matriarch.backup.sqlite import drill as sqlite_engine
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.kubernetes.cluster import call, poll
-from matriarch.cli.settings.project import Project
 from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.archive_drill import drill_archive
-from matriarch.cli.standalone.backups.outcomes import recording_drill
 from matriarch.cli.standalone.context import StoreAccess, format_progress
-from matriarch.cli.terminal import Exit, ProgressNotes, note, show_result, warn
+from matriarch.cli.terminal import Exit, ProgressNotes, show_result
+from matriarch.common import console
 from matriarch.common.cancellation import in_thread
+from matriarch.common.console import note, warn
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import DAY, MAX_RUN_SECONDS, time_limit
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
+from matriarch.local.outcomes import recording_drill
+from matriarch.local.sqlite_states import newest_state
 from matriarch.repository.spec import ClusterIdentity
+from matriarch.settings.project import Project
 
 ANNOTATION = "matriarch.dev/drill"
 
@@ -57,7 +60,7 @@ def drill(name: str, options: DrillOptions) -> None:
         show_result({"schedule": name}, name, as_json=options.as_json)
         return
     summary = f"{record['result']}: {record.get('message') or record['reason']}"
-    show_result(record, terminal.printable(summary), as_json=options.as_json)
+    show_result(record, console.printable(summary), as_json=options.as_json)
     if record["result"] != "Passed":
         raise SystemExit(Exit.DEGRADED)
 
@@ -107,7 +110,7 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
         state = None
         if opened.body.sqlite is not None and access.backup_id == "latest":
             newest = (store, opened.manifest)
-            state = await in_thread(lambda: sqlite_states.newest_state(newest, sqlite_states.own_history(access)))
+            state = await in_thread(lambda: newest_state(newest, sqlite_states.own_history(access)))
         if state is not None:
             store = state.store
             open_base = partial(sqlite_states.open_base, access, state, allow_unencrypted=options.allow_unencrypted)
@@ -150,7 +153,7 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
 
     result, summary = terminal.run(limited(), line=lambda: format_progress(clock), stop=stop.set)
     warn(*clock.warnings)
-    show_result(result, terminal.printable(summary), as_json=options.as_json)
+    show_result(result, console.printable(summary), as_json=options.as_json)
 
 
 def _project_url() -> str | None:

@@ -10,9 +10,9 @@ from typing import Annotated
 import typer
 
 from matriarch.cli.options import Endpoint, Json, KeyFile, RequiredStore, RequiredStoreOptions, StoreOptions
-from matriarch.cli.store_syntax import STORE_URL_HELP
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
+from matriarch.settings.store_syntax import STORE_URL_HELP
 
 keys_app = App("Manage the encryption keys of backups and archived WAL.")
 

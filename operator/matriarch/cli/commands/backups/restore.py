@@ -13,10 +13,10 @@ from matriarch.cli import modes
 from matriarch.cli.backup_options import DrillOptions, RestoreOptions
 from matriarch.cli.commands.target import OR_INIT, require_name_for_namespace
 from matriarch.cli.options import Endpoint, KeyFile, Store, StoreOptions, parse_rate
-from matriarch.cli.settings.project import Project
 from matriarch.cli.terminal import confirm, usage
 from matriarch.cli.time_option import parse_time_option
 from matriarch.cli.tree import option_sections
+from matriarch.settings.project import Project
 
 # An option that is not listed here is shown last, under "Other options".
 _SECTIONS = {
@@ -86,8 +86,8 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
 
 def _with_settings(project: Project, options: RestoreOptions) -> RestoreOptions:
     """Without a destination, the project's database is replaced. Both engines confirm that first."""
-    from matriarch.cli.project.stale_database import require_current_database
     from matriarch.cli.standalone.context import StoreAccess
+    from matriarch.local.ownership.stale_database import require_current_database
 
     if options.store is None:
         require_name_for_namespace(None, options.namespace)

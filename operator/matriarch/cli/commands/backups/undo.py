@@ -8,9 +8,10 @@ import typer
 
 from matriarch.cli import modes
 from matriarch.cli.commands.target import OR_INIT
-from matriarch.cli.settings.project import Project
-from matriarch.cli.terminal import confirm, printable, usage
+from matriarch.cli.terminal import confirm, usage
 from matriarch.cli.undo_options import UndoOptions
+from matriarch.common.console import printable
+from matriarch.settings.project import Project
 
 _WITH_NAME = modes.rejected(
     "does not apply with NAME. In Kubernetes, a Job uses the cluster's own settings.",

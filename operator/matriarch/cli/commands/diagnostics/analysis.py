@@ -10,6 +10,7 @@ import typer
 
 from matriarch.cli import modes, terminal
 from matriarch.cli.commands.target import TargetOptions
+from matriarch.common import console
 from matriarch.reports.insights import Topic
 
 
@@ -36,8 +37,8 @@ def insights(
 
         report = read_monitor(target.name, target.namespace, Monitor.report_with_query_text)
     else:
-        from matriarch.cli.standalone.insights import open_source
         from matriarch.cli.standalone.query_file import read_queries
+        from matriarch.local.insights import open_source
 
         source = open_source(target.require_url(), queries=read_queries(queries) if queries else ())
         report = out.read(source.report(), "Analyzing the database")
@@ -61,7 +62,7 @@ def inspect(
 
         inspection = read_monitor(target.name, target.namespace, lambda monitor: monitor.inspect(topic))
     else:
-        from matriarch.cli.standalone.insights import inspect_database
+        from matriarch.local.insights import inspect_database
 
         inspection = out.read(inspect_database(target.require_url(), topic), f"Inspecting {topic}")
     text = out.format_inspection(inspection)
@@ -82,7 +83,7 @@ def forecast(target: TargetOptions) -> None:
 
         forecasts = read_monitor(target.name, target.namespace, Monitor.forecasts)
     else:
-        from matriarch.cli.standalone.insights import forecast_database
+        from matriarch.local.insights import forecast_database
 
         forecasts = out.read(forecast_database(target.require_url()), "Making the forecasts")
     ok = all(finding.severity == "info" for finding in forecasts.findings)
@@ -101,10 +102,10 @@ def audit(target: TargetOptions) -> None:
 
         result = audit_cluster(target.name, target.namespace)
     else:
-        from matriarch.cli.standalone.audit import audit_url
+        from matriarch.local.audit import audit_url
 
         result = out.read(audit_url(target.require_url()), "Auditing the database")
-    sections = [out.format_findings(result.findings), "\n".join(map(terminal.printable, result.not_checked))]
+    sections = [out.format_findings(result.findings), "\n".join(map(console.printable, result.not_checked))]
     document = {"passed": result.passed, **msgspec.to_builtins(result)}
     out.show_report(document, "\n\n".join(filter(None, sections)), ok=result.passed, as_json=target.as_json)
 

@@ -13,7 +13,7 @@ from matriarch.cli.commands.migrate import ToolName
 from matriarch.cli.commands.target import NO_DATABASE, Url, database_url
 from matriarch.cli.doctor.check import Area
 from matriarch.cli.options import Endpoint, Json, Name, Namespace, Store, wants_json
-from matriarch.cli.settings.project import Project
+from matriarch.settings.project import Project
 
 AREAS: tuple[Area, ...] = get_args(Area)
 

@@ -12,7 +12,8 @@ from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import Exit, note, printable, show, show_json
+from matriarch.cli.terminal import Exit, show, show_json
+from matriarch.common.console import note, printable
 from matriarch.common.progress import size
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
 from matriarch.local.retention import WalExpiry

@@ -13,13 +13,13 @@ from matriarch.backup.postgresql.drill import run as engine
 from matriarch.backup.postgresql.drill.job_handlers import summarize_drill
 from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.standalone.backups.archived_server import expected_databases, find_archives, is_in_use
-from matriarch.cli.standalone.backups.outcomes import recording_drill
 from matriarch.cli.standalone.backups.repeated_drill import repeat_failed_drills
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.cancellation import in_thread
 from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
+from matriarch.local.outcomes import recording_drill
 from matriarch.repository.spec import ClusterIdentity
 
 

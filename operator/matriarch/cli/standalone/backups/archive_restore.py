@@ -29,17 +29,18 @@ from matriarch.cli.standalone.backups.archived_server import (
     is_in_use,
     is_newer_than_backups,
 )
-from matriarch.cli.standalone.backups.own_folder import check_latest, identify
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.standalone.transfer import Transfer, selected_databases
-from matriarch.cli.terminal import note, warn
+from matriarch.common import console
 from matriarch.common.cancellation import in_thread
+from matriarch.common.console import note, warn
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import time_limit
 from matriarch.decide.restore.pitr import Target
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RecoveryTarget, RestoreTask, WalPoint
+from matriarch.local.ownership.folder import check_latest, identify
+from matriarch.local.transfer import Transfer, selected_databases
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.emptied import read_emptying_at
 from matriarch.repository.manifest import OpenedManifest
@@ -102,7 +103,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
     if options.in_place:
         outcome = "deleted" if options.drop_old else "kept"
         question = f"Replace {names} at {server.address} with {recovery.description}? The replaced data is {outcome}."
-        terminal.confirm(terminal.printable(question), yes=options.yes)
+        terminal.confirm(console.printable(question), yes=options.yes)
     if not is_requested:
         note(f"restoring {recovery.description}; --target-time chooses an earlier state")
     task, done = access.run(_recover_and_load(server, access, options, recovery, is_project=is_project))

@@ -8,16 +8,14 @@ from datetime import UTC, datetime, timedelta
 
 from matriarch.backup.postgresql.continuous.copier import catch_up
 from matriarch.backup.postgresql.continuous.folder import good_bases
-from matriarch.backup.postgresql.continuous.requirements import URL_SETTING
 from matriarch.backup.postgresql.continuous.window import CaughtUp, has_archive, restorable_until
-from matriarch.cli.settings.project import Project
-from matriarch.cli.standalone.backups.own_backups import own_backups, read_details
-from matriarch.cli.standalone.backups.own_folder import identify
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import warn
 from matriarch.common.cancellation import in_thread
-from matriarch.common.database_url import unwrap_url
+from matriarch.common.console import warn
 from matriarch.common.errors import Corrupt, MatriarchError
+from matriarch.local.ownership.backups import own_backups, read_details
+from matriarch.local.ownership.folder import identify
+from matriarch.local.server_facts import archive_server
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.generations import list_generations
 from matriarch.repository.manifest_body import Body
@@ -25,7 +23,6 @@ from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import parse_timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
-from matriarch.sql.server import Server
 
 _RECENT = timedelta(hours=1)
 _MAX_LAG = timedelta(minutes=5)  # An archive that is further behind another store's has stopped.
@@ -38,11 +35,6 @@ class ServerArchive:
     system: str
     until: datetime
     keys: tuple[Kek, ...] = field(repr=False)
-
-
-def archive_server(url: str) -> Server:
-    """Return the login that may read the files of the server at `url`."""
-    return Server.from_url(unwrap_url(Project.find().get(URL_SETTING) or url))
 
 
 def expected_databases(access: StoreAccess, named: Sequence[str] | None) -> tuple[str, ...]:

@@ -5,20 +5,19 @@ from __future__ import annotations
 from dataclasses import replace
 
 from matriarch.cli.backup_options import BackupOptions
-from matriarch.cli.settings.project import DatabaseChoice
-from matriarch.cli.settings.stores import address
-from matriarch.cli.standalone.backups.notification import BackupReport
-from matriarch.cli.standalone.backups.outcomes import record_failed_backup, record_used_directory
-from matriarch.cli.standalone.backups.own_backups import subject_of
-from matriarch.cli.standalone.backups.shrinking import (
-    check_new_backup,
-)
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import Exit, warn
+from matriarch.cli.terminal import Exit
+from matriarch.common.console import warn
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError
 from matriarch.common.progress import size
+from matriarch.local.notification import BackupReport
+from matriarch.local.outcomes import record_failed_backup, record_used_directory
+from matriarch.local.ownership.backups import subject_of
+from matriarch.local.shrinking import check_new_backup
 from matriarch.repository.manifest import Manifest
+from matriarch.settings.project import DatabaseChoice
+from matriarch.settings.stores import address
 
 _NOT_ATTEMPTED = (Exit.USAGE, Exit.INTERRUPTED)
 

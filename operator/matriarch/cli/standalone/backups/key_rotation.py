@@ -9,7 +9,8 @@ from matriarch.backup.postgresql.wal_archive import key_rotation
 from matriarch.cli import terminal
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.cli.terminal import Exit, show, show_json
+from matriarch.common.console import note
 from matriarch.repository.crypto.keys import Kek, PassphraseKey
 
 

@@ -14,10 +14,11 @@ from matriarch.backup.sqlite.compare import compare as compare_sqlite
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import VerifyOptions
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.settings.stores import address
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import StoreAccess, describe
-from matriarch.cli.terminal import Exit, note, show, show_json
+from matriarch.cli.terminal import Exit, show, show_json
+from matriarch.common import console
+from matriarch.common.console import note
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.plural import counted
@@ -38,6 +39,7 @@ from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
 from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
+from matriarch.settings.stores import address
 from matriarch.sql.server import Server, Session
 
 _LABELS = {DefectKind.INCOMPLETE: "incomplete", DefectKind.SUSPECT: "Suspect", DefectKind.NOT_AUTHENTIC: "damaged"}
@@ -99,7 +101,7 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
     elif with_backups:
         for folder in with_backups:
             if len(folders) > 1:
-                show(terminal.printable(f"In {folder.address}:"))
+                show(console.printable(f"In {folder.address}:"))
             show(_format_table(folder))
     elif subfolders:
         note("There are no backups directly under this prefix. Choose one of these clusters:")
@@ -168,7 +170,7 @@ def _sqlite_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
     database = body.origin.cluster or body.sqlite.path
     return (
         body.name,
-        terminal.ago(body.finished),
+        console.ago(body.finished),
         size(body.size),
         size(body.stored_size),
         str(body.rows),
@@ -182,7 +184,7 @@ def _postgresql_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
     return (
         body.name,
         _type(manifest),
-        terminal.ago(body.finished),
+        console.ago(body.finished),
         size(body.size),
         size(body.stored_size),
         body.origin.cluster or "-",
@@ -292,7 +294,7 @@ def verify(options: VerifyOptions) -> None:
 
     for database, messages in mismatches.items():
         for difference in messages:
-            note(terminal.printable(f"differs: database {database}, {difference}"))
+            note(console.printable(f"differs: database {database}, {difference}"))
     if failure is not None:
         note(f"warning: {opened.body.name} {failure}, and does not count as good until that check passes")
     if mismatches or failure is not None or (restorable is not None and restorable.recovery.gaps):

@@ -14,17 +14,19 @@ from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
 from matriarch.backup.postgresql.owner.into_postgres import is_operator_server
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
-from matriarch.cli.project.handover import continue_backups
+from matriarch.cli.project.after_restore import continue_backups
 from matriarch.cli.restore_preview import show_preview
-from matriarch.cli.standalone.backups.own_folder import check_latest
-from matriarch.cli.standalone.backups.server_facts import server_facts
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.standalone.transfer import Transfer, require_application_restored, selected_databases
-from matriarch.cli.terminal import note, show, show_json, usage, warn
+from matriarch.cli.terminal import show, show_json, usage
+from matriarch.common import console
+from matriarch.common.console import note, warn
 from matriarch.common.errors import NextStep
 from matriarch.common.plural import counted
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
+from matriarch.local.ownership.folder import check_latest
+from matriarch.local.server_facts import server_facts
+from matriarch.local.transfer import Transfer, require_application_restored, selected_databases
 from matriarch.postgres.providers import LeftOut
 from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import Manifest, OpenedManifest
@@ -92,7 +94,7 @@ def _confirm(server: Server, names: list[str], task: RestoreTask, backup: str) -
     origin = f"{', '.join(task.renamed)} of {backup}" if task.renamed else backup
     outcome = "kept" if task.keep_old else "deleted"
     question = f"Replace {subject} at {server.address} with {origin}? The replaced data is {outcome}."
-    terminal.confirm(terminal.printable(question), yes=False)
+    terminal.confirm(console.printable(question), yes=False)
 
 
 async def _target_names(url: str, task: RestoreTask, saved: list[str], *, is_project: bool) -> list[str]:
@@ -166,13 +168,13 @@ def show_restored(subject: str, done: RestoreResult, warnings: list[str], option
         show_json({"superusers": [], "roles_without_password": [], **msgspec.to_builtins(done), "warnings": warnings})
         return
     show(
-        f"{subject} is restored: {terminal.printable(', '.join(done.databases)) or 'only roles'}; "
+        f"{subject} is restored: {console.printable(', '.join(done.databases)) or 'only roles'}; "
         f"{counted(done.tables, 'table')} with {counted(done.rows, 'row')}, as in the backup."
     )
     if done.schemas:
-        show(f"Restored schemas: {terminal.printable(', '.join(done.schemas))}.")
+        show(f"Restored schemas: {console.printable(', '.join(done.schemas))}.")
     for name in done.kept_schemas:
-        note(f"the replaced rows are kept in the schema {terminal.printable(name)}; drop it when you no longer need it")
+        note(f"the replaced rows are kept in the schema {console.printable(name)}; drop it when you no longer need it")
     for name in done.kept:
-        note(f"the replaced database is kept as {terminal.printable(name)}; drop it when you no longer need it")
+        note(f"the replaced database is kept as {console.printable(name)}; drop it when you no longer need it")
     warn(*subscriptions.warnings(done.subscriptions, own=done.own, left=done.left))

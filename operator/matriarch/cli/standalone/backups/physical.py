@@ -27,11 +27,11 @@ from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.settings.project import Project
 from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, find_own_archive
 from matriarch.cli.standalone.context import StoreAccess, describe
-from matriarch.cli.terminal import note, show, show_json, warn
+from matriarch.cli.terminal import show, show_json
 from matriarch.common.architecture import restore_warnings
+from matriarch.common.console import note, warn
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import size
@@ -45,6 +45,7 @@ from matriarch.repository.manifest_body import Body
 from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
+from matriarch.settings.project import Project
 
 
 @dataclass(frozen=True, slots=True)

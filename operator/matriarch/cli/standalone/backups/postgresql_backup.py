@@ -5,11 +5,12 @@ from __future__ import annotations
 from matriarch.backup.postgresql.logical.native import NATIVE
 from matriarch.cli.backup_options import BackupOptions
 from matriarch.cli.standalone.context import StoreAccess, describe
-from matriarch.cli.standalone.transfer import selected_databases
-from matriarch.cli.terminal import Exit, note, show, show_json, warn
+from matriarch.cli.terminal import Exit, show, show_json
+from matriarch.common.console import note, warn
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.transfer import selected_databases
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Server

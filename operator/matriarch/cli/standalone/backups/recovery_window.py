@@ -8,7 +8,8 @@ from typing import Any
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli import terminal
-from matriarch.cli.terminal import note, show
+from matriarch.cli.terminal import show
+from matriarch.common.console import note
 from matriarch.common.plural import counted
 from matriarch.postgres.lsn import format_lsn
 

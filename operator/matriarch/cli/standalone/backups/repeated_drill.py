@@ -9,8 +9,8 @@ from pathlib import Path
 from matriarch.backup.postgresql.continuous.window import has_archive
 from matriarch.backup.postgresql.drill import run as engine
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import note, printable, warn
 from matriarch.common.cancellation import in_thread
+from matriarch.common.console import note, printable, warn
 from matriarch.common.errors import MatriarchError
 from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.decide.backup.failed_checks import Depth

@@ -11,17 +11,15 @@ from matriarch.backup.survivors import find_damaged_survivors
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.settings.backup import RETENTION_NAMES, read_retention
-from matriarch.cli.settings.project import Project
-from matriarch.cli.settings.variables import Settings
 from matriarch.cli.standalone.backups import archive
-from matriarch.cli.standalone.backups.own_backups import OwnBackups, own_backups
-from matriarch.cli.standalone.backups.own_folder import current_folder
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import Exit, ago, note, show, show_json, show_result, warn
+from matriarch.cli.terminal import Exit, show, show_json, show_result
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.console import ago, note, warn
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
+from matriarch.local.ownership.backups import OwnBackups, own_backups
+from matriarch.local.ownership.folder import current_folder
 from matriarch.local.retention import MAX_DELETIONS, Outcome, Request, apply_retention
 from matriarch.repository import catalog, ownership
 from matriarch.repository import expire as engine
@@ -31,6 +29,9 @@ from matriarch.repository.history import merge
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
+from matriarch.settings.backup import RETENTION_NAMES, read_retention
+from matriarch.settings.project import Project
+from matriarch.settings.variables import Settings
 
 T = TypeVar("T")
 

@@ -10,14 +10,13 @@ from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
+from matriarch.cli.project.after_restore import continue_backups
 from matriarch.cli.project.files import warn_unless_ignored
-from matriarch.cli.project.handover import continue_backups
 from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.standalone.backups import sqlite_states
-from matriarch.cli.standalone.backups.own_backups import check_other_file
-from matriarch.cli.standalone.backups.own_folder import check_latest
 from matriarch.cli.standalone.context import StoreAccess, describe
-from matriarch.cli.terminal import note, printable, show, show_json, warn
+from matriarch.cli.terminal import show, show_json
+from matriarch.common.console import note, printable, warn
 from matriarch.common.database_url import require_file, sqlite_path
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.plural import counted
@@ -26,6 +25,9 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.pages import format_time
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.local.ownership.backups import check_other_file
+from matriarch.local.ownership.folder import check_latest
+from matriarch.local.sqlite_states import state_to_restore
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_reader import require_engine
 from matriarch.repository.stores.base import Store
@@ -119,7 +121,7 @@ def _choose(
     state = None
     if access.backup_id == "latest":
         newest = (access.open_cluster(), opened.manifest)
-        state = sqlite_states.state_to_restore(newest, sqlite_states.own_history(access), "--target-time or --backup")
+        state = state_to_restore(newest, sqlite_states.own_history(access), "--target-time or --backup")
     if state is None:
         access.check_before_restore(opened.manifest)
         return opened, None

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from matriarch.backup.sqlite.pages.states import StoredState, find_state, refuse_emptied_state
+from matriarch.backup.sqlite.pages.states import StoredState, find_state
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import StoreAccess
+from matriarch.common import console
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.pages import Chain, format_time
@@ -30,26 +30,6 @@ def own_history(access: StoreAccess) -> Iterable[Located]:
     return (located for located in history if access.among(*located))
 
 
-def newest_state(newest: Located, history: Iterable[Located]) -> StoredState | None:
-    """Return the newest state, or None if that is the backup `newest` itself."""
-    state = _find_newest(newest, history)
-    return state if state.change_sets else None
-
-
-def state_to_restore(newest: Located, history: Iterable[Located], options: str) -> StoredState | None:
-    """Like `newest_state`, but raises Refused (BackupAmbiguous) if the changes show that the database was emptied."""
-    for_choice, for_comparison = itertools.tee(history)
-    state = _find_newest(newest, for_choice)
-    refuse_emptied_state(state, for_comparison, options)
-    return state if state.change_sets else None
-
-
-def _find_newest(newest: Located, history: Iterable[Located]) -> StoredState:
-    place = (newest[0].address, newest[1].key)
-    others = ((store, manifest) for store, manifest in history if (store.address, manifest.key) != place)
-    return find_state(itertools.chain([newest], others), None)
-
-
 def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) -> tuple[OpenedManifest, StoredState]:
     """Return the last state up to `target` and its base. With --backup, only that backup's chains count."""
     if access.backup_id == "latest":
@@ -66,7 +46,7 @@ def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) 
                 "time zone, or omit --target-time to restore the newest state.",
                 reason=Reason.TARGET_TOO_LATE,
             )
-        terminal.warn(
+        console.warn(
             f"Changes after {format_time(state.state.watched_until)} were not stored until the target time, so any "
             "writes in between are missing."
         )
@@ -75,7 +55,7 @@ def state_at(access: StoreAccess, target: datetime, *, allow_unencrypted: bool) 
 
 def open_base(access: StoreAccess, state: StoredState, *, allow_unencrypted: bool) -> OpenedManifest:
     if len(access.specs) > 1:  # The state may be in another store than the newest backup.
-        terminal.note(f"reading the changes in {state.store.address}")
+        console.note(f"reading the changes in {state.store.address}")
     return find_trusted(state.store, state.manifest.body.name, access.keys, allow_unencrypted)
 
 
@@ -101,7 +81,7 @@ def show_chains(access: StoreAccess, store: Store, *, as_json: bool) -> None:
     else:
         print_chains(documents)
         for key in missing:
-            terminal.note(f"gap: the change set {key} is missing")
+            console.note(f"gap: the change set {key} is missing")
     if missing:
         raise SystemExit(terminal.Exit.DEGRADED)
 

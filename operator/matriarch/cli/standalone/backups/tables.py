@@ -18,8 +18,9 @@ from matriarch.cli.backup_options import RestoreOptions
 from matriarch.cli.standalone.backups.archive_restore import locate_target
 from matriarch.cli.standalone.backups.sqlite_states import state_at
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.terminal import printable, show_result, warn
+from matriarch.cli.terminal import show_result
 from matriarch.common.cancellation import in_thread
+from matriarch.common.console import printable, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason

@@ -16,7 +16,8 @@ from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.recovery_window import describe_loss, print_recovery, recovery_json
 from matriarch.cli.standalone.backups.sqlite_states import chain_json, print_chains
 from matriarch.cli.standalone.context import describe
-from matriarch.cli.terminal import note, show
+from matriarch.cli.terminal import show
+from matriarch.common.console import note
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.decide.backup.failed_checks import FailedCheck

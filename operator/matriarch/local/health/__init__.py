@@ -1,0 +1,1 @@
+"""What `status`, `doctor`, the health routes and notifications say about one database."""

@@ -1,0 +1,210 @@
+"""Keep track of the backups in one store of `matriarch serve`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import cache
+
+from matriarch.backup.postgresql.continuous.window import restorable_until
+from matriarch.backup.postgresql.wal_archive.overview import restorable_now
+from matriarch.backup.sqlite.pages import states as sqlite_states
+from matriarch.common.cache import Cached
+from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import MatriarchError
+from matriarch.decide.backup.emptied import Emptying
+from matriarch.local.configuration import BackupPolicy, Settings
+from matriarch.local.ownership.backups import own_backups
+from matriarch.local.ownership.folder import folder_for_backup
+from matriarch.local.stores import STORE_OUTAGE
+from matriarch.repository import catalog
+from matriarch.repository.emptied import current_emptying
+from matriarch.repository.generations import OpenStore, list_generations
+from matriarch.repository.history import merge
+from matriarch.repository.inventory import (
+    Inspector,
+    StoredBackup,
+)
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
+from matriarch.settings.stores import address
+
+STORE_MAX_AGE = 2.0  # seconds
+STORE_TIMEOUT = 0.5  # seconds for which the overview waits for a slow store
+DATABASE_TIMEOUT = 5.0  # seconds to identify the database
+ARCHIVE_MAX_AGE = 30.0  # seconds, for the end of the WAL archive
+INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
+
+
+@dataclass(frozen=True, slots=True)
+class StoreContents:
+    backups: tuple[StoredBackup, ...] = ()
+    """Those of this database, newest first."""
+    problem: str | None = None
+    readable: bool = True
+    has_key: bool = False
+    """Whether `serve` can decrypt. If so, a backup under another key does not count."""
+    others: tuple[StoredBackup, ...] = ()
+    """Its backups in the store's other generations."""
+    foreign: tuple[StoredBackup, ...] = ()
+    """The backups of other databases. They are only listed, and restored by name."""
+    archived_until: datetime | None = None
+    """The time up to which the WAL or the changed pages of a continuous backup can be restored."""
+
+    @property
+    def manifests(self) -> list[Manifest]:
+        return [backup.manifest for backup in self.backups]
+
+    @property
+    def good(self) -> list[Manifest]:
+        return [backup.manifest for backup in self.backups if backup.is_good and (backup.opens or not self.has_key)]
+
+    @property
+    def emptying(self) -> Emptying | None:
+        if not self.backups:
+            return None
+        # A generation that was in use at the same time belongs to a copy.
+        first = self.backups[-1].manifest.body.finished
+        earlier = [backup.manifest for backup in self.others if backup.manifest.body.finished < first]
+        return current_emptying([*self.manifests, *earlier])
+
+
+class StoreReader:
+    def __init__(self, spec: StoreSpec, settings: Settings, stop: StopFlag) -> None:
+        self.spec = spec
+        self.address = address(spec)
+        self.contents = Cached(self._read_store, STORE_MAX_AGE, idle_factor=0)
+        # Opened on first use, so that missing credentials do not stop the backups to other stores.
+        self.open_folder: OpenStore = cache(lambda folder: open_store(folder, stop, outage=STORE_OUTAGE))
+        self._reader = cache(lambda folder: _FolderReader(self.open_folder(folder), settings.backups))
+        # A restore refuses a file that is open, and this reads in the background.
+        self.own = own_backups(settings.subject, settings.backups.keys, may_open=False)
+        self.own_ids: set[str] = set()  # as of the last reading
+        self._url = settings.url
+        self._own_folder: StoreSpec | None = None
+
+    async def contents_within(self, seconds: float | None) -> StoreContents:
+        try:
+            return await asyncio.wait_for(self.contents.get(), seconds)
+        except TimeoutError:
+            return StoreContents(problem=f"{self.address} did not respond in time.", readable=False)
+
+    async def recent_contents(self) -> StoreContents:
+        return await self.contents.latest(STORE_TIMEOUT) or await self.contents.get()
+
+    async def _read_store(self) -> StoreContents:
+        try:
+            folders = await asyncio.to_thread(self._read_generations)
+        except MatriarchError as error:
+            return StoreContents(problem=str(error), readable=False)
+        if len(folders) > 1:
+            with contextlib.suppress(MatriarchError, TimeoutError):  # The backups of a lost database must be listed.
+                async with asyncio.timeout(DATABASE_TIMEOUT):
+                    self._own_folder = await folder_for_backup(self.spec, self.open_folder, self._url)
+        current_folder = self._own_folder if self._own_folder in folders else next(iter(folders))
+        foreign = tuple(backup for contents in folders.values() for backup in contents.foreign)
+        current = folders.pop(current_folder)
+        other_backups = tuple(backup for contents in folders.values() for backup in contents.backups)
+        self.own_ids = {backup.id for backup in (*current.backups, *other_backups)}
+        return replace(current, others=other_backups, foreign=foreign)
+
+    def _read_generations(self) -> dict[StoreSpec, StoreContents]:
+        root = self.open_folder(self.spec)
+        root.check()
+        readers = {folder: self._reader(folder) for folder in list_generations(self.spec, root)}
+        listings = {folder: reader.list_manifests() for folder, reader in readers.items()}
+        history = merge((self.open_folder(folder), listing.manifests) for folder, listing in listings.items())
+        self.own.learn(history, completely=True)
+        return {folder: reader.read(listings[folder], self.own.includes) for folder, reader in readers.items()}
+
+
+class _FolderReader:
+    """Reads one generation, and remembers what it has seen."""
+
+    def __init__(self, store: Store, policy: BackupPolicy) -> None:
+        self._store = store
+        self._policy = policy
+        self._manifests: dict[str, Manifest] = {}
+        self._inspected: dict[str, StoredBackup] = {}
+        self._inspection_key: object = None
+        self._wal_gap = ""
+        self._archived: tuple[float, datetime | None] | None = None  # with the monotonic time of reading it
+
+    def list_manifests(self) -> catalog.Catalog:
+        """List the folder. A manifest never changes, so only new ones are downloaded."""
+        cached = self._manifests
+        listed = set[str]()
+
+        def is_new(backup_id: str) -> bool:
+            listed.add(backup_id)
+            return backup_id not in cached
+
+        new = catalog.read_catalog(self._store, is_new)
+        manifests = [*new.manifests, *(cached[backup_id] for backup_id in listed & cached.keys())]
+        manifests.sort(key=lambda manifest: (manifest.body.sequence, manifest.body.finished), reverse=True)
+        self._manifests = {manifest.body.id: manifest for manifest in manifests}
+        return catalog.Catalog(tuple(manifests), new.broken)
+
+    def read(self, listing: catalog.Catalog, among: catalog.BackupFilter) -> StoreContents:
+        try:
+            own_ids = {manifest.body.id for manifest in listing.manifests if among(self._store, manifest)}
+            inspected = self._inspect(listing, own_ids)
+            archived_until = self._archived_until([backup for backup in inspected if backup.id in own_ids], listing)
+        except MatriarchError as error:
+            return StoreContents(problem=str(error), readable=False)
+        backups = tuple(backup for backup in inspected if backup.id in own_ids)
+        foreign = tuple(backup for backup in inspected if backup.id not in own_ids)
+        newest_problem = backups[0].problem if backups else None
+        good = next((backup.manifest.body.name for backup in backups if backup.is_good), None)
+        alternative = f" The newest good backup is {good}." if good else ""
+        manifest_errors = [
+            f"{broken.error}{alternative} Repair or delete {broken.key} in the store." for broken in listing.broken
+        ]
+        problems = [newest_problem, *manifest_errors, self._wal_gap]
+        has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
+        problem = next(filter(None, problems), None)
+        return StoreContents(backups, problem, has_key=has_key, foreign=foreign, archived_until=archived_until)
+
+    def _archived_until(self, own: list[StoredBackup], listing: catalog.Catalog) -> datetime | None:
+        is_sqlite = any(backup.manifest.body.sqlite for backup in own)
+        if not is_sqlite and not any(manifest.body.physical for manifest in listing.manifests):
+            return None
+        if self._archived is None or time.monotonic() - self._archived[0] > ARCHIVE_MAX_AGE:
+            if is_sqlite:
+                readable = (
+                    backup.manifest for backup in own if backup.opens or backup.manifest.body.encryption is None
+                )
+                until = sqlite_states.restorable_until(self._store, readable)
+            else:
+                until = restorable_until(self._store, self._policy.archive_keys)
+            self._archived = (time.monotonic(), until)
+        return self._archived[1]
+
+    def _inspect(self, listing: catalog.Catalog, own_ids: set[str]) -> tuple[StoredBackup, ...]:
+        """Inspect the backups down to the newest good one. Older findings are reused until a check is recorded."""
+        keys = self._policy.keys
+        cache_key = (time.monotonic() // INSPECTION_MAX_AGE, list(self._store.list(catalog.CHECKS)))
+        earlier = self._inspected if cache_key == self._inspection_key else {}
+        inspected = dict(earlier)
+        ids = [manifest.body.id for manifest in listing.manifests]
+        inspector = Inspector(self._store, listing, keys)
+        due = [
+            manifest for manifest in listing.manifests if manifest.body.id in own_ids or manifest.body.id not in earlier
+        ]
+        results = map(inspector.inspect, due) if earlier else inspector.inspect_all(listing, {})
+        for backup in results:
+            inspected[backup.id] = backup
+            if backup.is_good and backup.id in own_ids and inspected.keys() >= set(ids):
+                break
+        backups = tuple(inspected[backup_id] for backup_id in ids)
+        if inspected != earlier:
+            archive = restorable_now(self._store, keys, backups)
+            self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
+        self._inspected = inspected
+        self._inspection_key = cache_key
+        return backups

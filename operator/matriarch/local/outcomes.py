@@ -1,0 +1,86 @@
+"""Record how the backups and drills of a database ended, so that `status`, `doctor` and `serve` can report them."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from typing import TypeVar
+
+import msgspec
+
+from matriarch.common.errors import Corrupt, MatriarchError
+from matriarch.common.reasons import Reason
+from matriarch.common.records import Document
+from matriarch.local import last_results
+
+T = TypeVar("T")
+
+_FAILED_BACKUP = "failed-backup"
+_DRILL = "drill"
+_USED_DIRECTORY = "store"
+
+
+class FailedBackup(Document):
+    """It counts against a store until that has a newer backup."""
+
+    finished: str
+    stores: tuple[str, ...]
+    message: str
+
+
+class LastDrill(Document):
+    passed_at: str | None = None
+    """The last success, even if a later drill has failed."""
+    reason: str | None = None
+    """Set if the latest drill failed."""
+    message: str = ""
+
+
+def record_failed_backup(url: str, stores: Sequence[str], message: str) -> None:
+    failure = FailedBackup(datetime.now(UTC).isoformat(), tuple(stores), message)
+    last_results.save(url, _FAILED_BACKUP, msgspec.to_builtins(failure))
+
+
+def last_failed_backup(url: str) -> FailedBackup | None:
+    return load_result(url, _FAILED_BACKUP, FailedBackup)
+
+
+def record_used_directory(path: str) -> None:
+    last_results.save(f"file:{path}", _USED_DIRECTORY, {"path": path})
+
+
+def was_directory_used(path: str) -> bool:
+    """Return whether this machine has stored a backup in the directory."""
+    return last_results.load(f"file:{path}", _USED_DIRECTORY) is not None
+
+
+def last_drill(url: str) -> LastDrill:
+    return load_result(url, _DRILL, LastDrill) or LastDrill()
+
+
+@contextlib.contextmanager
+def recording_drill(url: str | None, backup: str) -> Iterator[None]:
+    """Surround a drill of the newest backup of the database at `url`. None stands for any other drill."""
+    try:
+        yield
+    except MatriarchError as error:
+        if url is not None and getattr(error, "reason", "") != Reason.CANCELLED:
+            # A drill also fails for lack of disk space or programs, even if the backup is sound.
+            reason = getattr(error, "reason", "")
+            is_in_data = isinstance(error, Corrupt) and error.blame != "machine"
+            if not is_in_data and reason != Reason.QUERY_FAILED:
+                reason = "DrillNotCompleted"
+            drill = LastDrill(last_drill(url).passed_at, reason, f"The drill of {backup} failed: {error}")
+            last_results.save(url, _DRILL, msgspec.to_builtins(drill))
+        raise
+    if url is not None:
+        last_results.save(url, _DRILL, msgspec.to_builtins(LastDrill(datetime.now(UTC).isoformat())))
+
+
+def load_result(url: str, name: str, kind: type[T]) -> T | None:
+    """Return None if no such result was saved, or if it cannot be read."""
+    document = last_results.load(url, name)
+    with contextlib.suppress(ValueError):
+        return msgspec.convert(document, kind) if document else None
+    return None

@@ -1,0 +1,1 @@
+"""Which backups and which folder of a store belong to one database."""

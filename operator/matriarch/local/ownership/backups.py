@@ -1,0 +1,230 @@
+"""Tell the backups of one database from those of other projects in the same store.
+
+A PostgreSQL database is known by its name, on whichever server. For SQLite, see `decide/backup/own_files.py`. All calls
+may read the store.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+from matriarch.common.bookkeeping_tables import is_bookkeeping
+from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.own_files import BackedUpFile, are_alike, continues, find_current_files
+from matriarch.local.ownership.folder import is_restored_file
+from matriarch.repository.catalog import BackupFilter
+from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.emptied import read_tags
+from matriarch.repository.history import Located, merge
+from matriarch.repository.manifest import Manifest, database_tags
+from matriarch.repository.manifest_body import Details
+from matriarch.repository.manifest_reader import is_authentic, open_manifest
+from matriarch.repository.stores.base import Store
+from matriarch.settings.project import DatabaseChoice, Project
+
+Subject = Path | tuple[str, ...]
+"""A SQLite file, or the names of PostgreSQL databases. No names stand for the whole server."""
+
+_RECENT_BACKUPS = 100  # of a file; older ones say nothing about which backup is its newest
+_POSTGRESQL = ""  # in place of a path, because `matriarch move` may have taken the file there
+
+
+def subject_of(url: str, databases: Sequence[str] | None = None) -> Subject:
+    """Without `databases`, a URL that ends in `postgres` means the whole server."""
+    if is_sqlite_url(url):
+        return sqlite_path(url)
+    return tuple(databases or (name for name in DatabaseChoice(url).names if name != "postgres"))
+
+
+def read_details(store: Store, manifest: Manifest, keys: tuple[Kek, ...]) -> Details | None:
+    try:
+        return open_manifest(store, manifest, keys).details
+    except (Refused, Corrupt):
+        return None
+
+
+class ServerBackups:
+    def __init__(self, databases: tuple[str, ...], keys: tuple[Kek, ...]) -> None:
+        self._own_tags = database_tags(databases)
+        self._keys = keys
+        self._older_tags: dict[str, frozenset[str] | None] = {}
+
+    def learn(self, history: Iterable[Located], *, completely: bool = False) -> None:
+        """The names need no history."""
+
+    def require_unambiguous(self) -> None:
+        """The names leave no doubt."""
+
+    def includes(self, store: Store, manifest: Manifest) -> bool:
+        """A backup of unknown databases counts. Otherwise, an outdated key would select an outdated backup."""
+        if manifest.body.sqlite is not None:
+            return False
+        if self._is_about_whole_server(manifest):
+            return True
+        tags = self._tags(store, manifest)
+        return tags is None or tags >= self._own_tags
+
+    def may_expire(self, store: Store, manifest: Manifest) -> bool:
+        """A backup that also holds other databases may be their only one."""
+        if self._is_about_whole_server(manifest):
+            return manifest.body.sqlite is None
+        if (tags := self._tags(store, manifest)) is None:
+            return is_authentic(store, manifest, self._keys) is True  # A public key knows only its own ID.
+        return tags == self._own_tags
+
+    def is_unrelated(self, store: Store, manifest: Manifest) -> bool:
+        return manifest.body.sqlite is None and not self.includes(store, manifest)
+
+    def _is_about_whole_server(self, manifest: Manifest) -> bool:
+        return not self._own_tags or manifest.body.kind == "physical" or manifest.body.origin.cluster is not None
+
+    def _tags(self, store: Store, manifest: Manifest) -> frozenset[str] | None:
+        if manifest.databases is not None:
+            return manifest.databases
+        if manifest.sha256 not in self._older_tags:
+            self._older_tags[manifest.sha256] = read_tags(store, manifest, self._keys)
+        return self._older_tags[manifest.sha256]
+
+
+class FileBackups:
+    def __init__(self, path: Path, keys: tuple[Kek, ...], *, may_open: bool) -> None:
+        self._path = path
+        self._keys = keys
+        self._may_open = may_open
+        self._candidates: list[Manifest] = []  # for the newest backup, if that is unclear
+        self._other_paths: set[str] = set()
+        self._unrelated_paths: set[str] = set()
+        self._tables: dict[str, frozenset[str]] = {}  # by manifest digest
+
+    def learn(self, history: Iterable[Located], *, completely: bool = False) -> None:
+        """Sort the store's paths into those of this database and those of others."""
+        own_path = os.path.realpath(os.fsencode(self._path.resolve()).decode(errors="replace"))
+        by_path: dict[str, list[Located]] = {}
+        for store, manifest in history:
+            if manifest.body.origin.cluster is not None:  # A cluster shares no folder.
+                break
+            by_path.setdefault(_path_of(manifest), []).append((store, manifest))
+            if not completely and len(by_path.get(own_path, ())) == _RECENT_BACKUPS:
+                break
+        files = [] if by_path.keys() == {own_path} else self._describe(by_path)
+        tables = self._live_tables() if files and own_path not in by_path else frozenset()
+        is_new = not tables if self._may_open else not os.path.lexists(self._path)
+        current = find_current_files(own_path, tables, files, may_be_copy=is_new or is_restored_file(self._path))
+        own = [file for file in files if file in current or any(continues(later, file) for later in current)]
+        is_clear = len(current) == 1 or all(file.is_private for file in current)
+        self._candidates = [] if is_clear else [by_path[file.path][0][1] for file in current]
+        self._other_paths = {file.path for file in files if file not in own}
+        self._unrelated_paths = {file.path for file in files if not are_alike(file.tables, tables)}
+
+    def require_unambiguous(self) -> None:
+        """Raise Refused (BackupAmbiguous) if several backups may be the newest of this database."""
+        if self._candidates:
+            choices = (f"{backup.body.name} of {_path_of(backup) or 'PostgreSQL'}" for backup in self._candidates)
+            raise Refused(
+                f"The newest backup of {self._path} may be {' or '.join(choices)}. Choose one with --backup.",
+                reason=Reason.BACKUP_AMBIGUOUS,
+            )
+
+    def includes(self, _store: Store, manifest: Manifest) -> bool:
+        return not self._other_paths or _path_of(manifest) not in self._other_paths
+
+    def may_expire(self, store: Store, manifest: Manifest) -> bool:
+        if self._candidates:
+            return _path_of(manifest) == os.path.realpath(self._path)
+        return self.includes(store, manifest)
+
+    def is_unrelated(self, _store: Store, manifest: Manifest) -> bool:
+        """Return whether the backup is of another application, rather than of the original of a copy."""
+        return _path_of(manifest) in self._unrelated_paths
+
+    def _describe(self, by_path: dict[str, list[Located]]) -> list[BackedUpFile]:
+        files = []
+        tables_by_manifest = {}
+        project = Project.find()
+        for path, backups in by_path.items():
+            # A file that was lost and recreated may have no tables.
+            store, manifest = next((located for located in backups if located[1].body.tables), backups[0])
+            if (tables := self._tables.get(manifest.sha256)) is None:
+                tables = _saved_tables(read_details(store, manifest, self._keys))
+            tables_by_manifest[manifest.sha256] = tables
+            times = [backup.body.finished for _, backup in backups]
+            file = BackedUpFile(
+                path=path,
+                first=min(times),
+                last=max(times),
+                tables=tables,
+                exists=os.path.lexists(path),
+                folder_exists=os.path.lexists(Path(path).parent),
+                is_private=any(map(project.is_private_store, {folder.address for folder, _ in backups})),
+            )
+            files.append(file)
+        self._tables = tables_by_manifest
+        return files
+
+    def _live_tables(self) -> frozenset[str]:
+        from matriarch.sql.sqlite import database
+        from matriarch.sql.sqlite.reading import read_database
+
+        if self._may_open:
+            with contextlib.suppress(MatriarchError):
+                return _distinctive(read_database(self._path, database.table_names))
+        return frozenset()
+
+
+OwnBackups = ServerBackups | FileBackups
+
+
+def own_backups(subject: Subject, keys: tuple[Kek, ...], *, may_open: bool = True) -> OwnBackups:
+    """Call `learn` on the result first. `may_open` lets it read the tables of a file that has no backup yet."""
+    if isinstance(subject, Path):
+        return FileBackups(subject, keys, may_open=may_open)
+    return ServerBackups(subject, keys)
+
+
+def select_expirable(
+    subject: Subject, keys: tuple[Kek, ...], store: Store, manifests: Sequence[Manifest]
+) -> BackupFilter:
+    own = own_backups(subject, keys)
+    own.learn(merge([(store, manifests)]), completely=True)
+    return own.may_expire
+
+
+def check_other_file(backup: Manifest, path: Path, store: Store) -> list[str]:
+    """Check the newest backup before it fills a project's missing file. Return warnings.
+
+    A missing file has no tables to compare, so a backup of another path may be its own, from a lost machine, or another
+    project's. Raises Refused (BackupAmbiguous) if that other file is still there.
+    """
+    source = Path(_path_of(backup))
+    project = Project.find()
+    is_private = project.is_private_store(store.address)
+    if is_private or source.is_relative_to(project.root.resolve()) or source == path.resolve():
+        return []
+    finding = f"{path} has no backup of its own. The newest that fits, {backup.body.name}, is of {source}"
+    if source.exists() and not (path.exists() and source.samefile(path)):
+        raise Refused(
+            f"{finding}, which still exists. To fill this file with a copy of it, add --backup {backup.body.name}.",
+            reason=Reason.BACKUP_AMBIGUOUS,
+        )
+    return [f"{finding}. Check that this was the same application's database."]
+
+
+def _path_of(manifest: Manifest) -> str:
+    return os.path.realpath(manifest.body.sqlite.path) if manifest.body.sqlite else _POSTGRESQL
+
+
+def _saved_tables(details: Details | None) -> frozenset[str]:
+    if details is None:
+        return frozenset()
+    names = [table.name for table in details.sqlite_tables] + [table.name for table in details.application_tables]
+    return _distinctive(names)
+
+
+def _distinctive(tables: Iterable[str]) -> frozenset[str]:
+    """Leave out the tables that unrelated applications share, such as Django's."""
+    return frozenset(name for name in tables if not is_bookkeeping(name) and not name.startswith("auth_"))

@@ -1,0 +1,1 @@
+"""`matriarch serve`: the REST API and the dashboard for one database, without Kubernetes."""

@@ -1,0 +1,352 @@
+"""Start the backups, restores and retention of `matriarch serve`."""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+import shutil
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from functools import cache, partial
+from pathlib import Path
+from typing import Any
+
+from matriarch.backup.continuous import BASE_SCHEDULE
+from matriarch.backup.sqlite.pages.states import StoredState
+from matriarch.common.cache import Cached
+from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.files import file_size
+from matriarch.common.plural import counted
+from matriarch.common.progress import ProgressTracker, size
+from matriarch.common.reasons import Reason
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.local import retention
+from matriarch.local.configuration import NO_KEY, Settings
+from matriarch.local.health.preconditions import check_next_backup
+from matriarch.local.health.store_reader import StoreContents, StoreReader
+from matriarch.local.notification import Assess, BackupReport, Notifier
+from matriarch.local.outcomes import record_failed_backup, record_used_directory
+from matriarch.local.ownership.backups import check_other_file, select_expirable
+from matriarch.local.ownership.folder import check_latest, folder_for_backup
+from matriarch.local.ownership.handover import hand_over
+from matriarch.local.ownership.stale_database import require_current_database
+from matriarch.local.shrinking import describe_problem, refuse_if_emptied
+from matriarch.local.sqlite_states import state_to_restore
+from matriarch.local.transfer import Transfer
+from matriarch.repository import generations, names
+from matriarch.repository.catalog import only_other_databases, without_wrong_dates
+from matriarch.repository.emptied import current_emptying
+from matriarch.repository.history import History, Located
+from matriarch.repository.inventory import StoredBackup
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.spec import Retention
+from matriarch.repository.stores.base import Store
+from matriarch.repository.stores.factory import open_store
+from matriarch.serve.database import Database, refuse_options
+from matriarch.serve.operations import Operation, Operations
+from matriarch.settings.project import Project
+from matriarch.settings.stores import NO_STORE
+from matriarch.web.errors import Unauthorized
+
+SCHEDULE = "serve"
+"""The schedule's name in manifests. Retention deletes only backups that carry it, or ANONYMOUS."""
+ANONYMOUS = "serve-anonymous"
+"""Takes the schedule's place in backups that were requested without a key, as any local user can."""
+STORE_TIMEOUT = 20.0  # seconds; one store that hangs must not make a restore from another time out
+PRECONDITIONS_MAX_AGE = 30.0  # seconds; each run queries the catalogs, and tries a write to the store
+
+
+class Backups:
+    def __init__(self, settings: Settings, database: Database) -> None:
+        self.operations = Operations(self._on_finished)
+        self.assess: Assess | None = None  # for notifications
+        self._settings = settings
+        self._database = database
+        self._stop = StopFlag()
+        self._notifying = asyncio.Lock()
+        self._notifications: set[asyncio.Task[None]] = set()
+        self.stores = [StoreReader(spec, settings, self._stop) for spec in settings.stores]
+        self.preconditions = {
+            store: Cached(partial(self._find_obstacles, store), PRECONDITIONS_MAX_AGE) for store in self.stores
+        }
+
+    async def close(self) -> None:
+        self._stop.set()
+        await self.operations.cancel()
+        await asyncio.gather(*self._notifications)
+
+    def invalidate(self) -> None:
+        for store in self.stores:
+            store.contents.invalidate()
+            self.preconditions[store].invalidate()
+
+    async def _find_obstacles(self, store: StoreReader) -> list[MatriarchError]:
+        """Return the error that would stop the next backup to this store, if there is one."""
+        policy = self._settings.backups
+        task = self._database.backup_task(BackupTask(encryption=policy.encrypt), {})
+        try:
+            self._require_current_database()
+            async with self._database.reading():
+                await check_next_backup(store.spec, store.open_folder, self._settings.url, task, policy.keys)
+        except MatriarchError as error:
+            return [error]
+        return []
+
+    def _require_current_database(self) -> None:
+        if self._settings.is_project:
+            require_current_database(Project.find(), self._settings.url)
+
+    async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
+        """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
+        limit = STORE_TIMEOUT if len(self.stores) > 1 else None
+        by_store = await asyncio.gather(*(store.contents_within(limit) for store in self.stores))
+        if by_store and not any(contents.readable for contents in by_store):
+            raise Unavailable(str(by_store[0].problem), reason="StoreUnavailable")
+        lists: list[list[tuple[StoreReader, StoredBackup]]] = []
+        for store, contents in zip(self.stores, by_store, strict=True):
+            lists.append([(store, backup) for backup in contents.backups])
+            lists.append([(store, backup) for backup in contents.others])
+            lists.append([(store, backup) for backup in contents.foreign])
+        # A merge keeps each store's own order, which does not depend on a clock.
+        return list(heapq.merge(*lists, key=lambda pair: pair[1].manifest.body.finished, reverse=True))
+
+    def _on_finished(self, operation: Operation) -> None:
+        self.invalidate()
+        if operation.kind == "Backup" and (notifier := self._settings.notifier):
+            task = asyncio.create_task(self._notify(notifier, operation))
+            self._notifications.add(task)
+            task.add_done_callback(self._notifications.discard)
+
+    async def _notify(self, notifier: Notifier, operation: Operation) -> None:
+        """A failure becomes an event, and does not affect the backup."""
+        report = BackupReport(
+            database=self._database.address,
+            name=operation.name,
+            is_complete=operation.state == "Complete",
+            is_emptied=operation.emptied is not None,
+            backup_id=operation.manifest.body.file if operation.manifest else None,
+            failed_stores=operation.pending_stores,
+            messages=[operation.message],
+            assess=None if self._stop.is_set() else self.assess,
+        )
+        try:
+            async with self._notifying:  # A late failure after a success would leave a monitor in the failed state.
+                await notifier.send(report)
+        except Unavailable as error:
+            self.operations.record(f"Backup/{operation.name}", "NotificationFailed", str(error), warning=True)
+
+    async def require_space_for_anonymous_backup(self) -> None:
+        """Raises Unauthorized once such backups take more of a disk than is free, so that they cannot fill it."""
+        # Expired ones do not count: without a schedule, only the next of these backups deletes them.
+        kept_since = datetime.now(UTC) - timedelta(days=self._settings.backups.retention_days)
+        for store in self.stores:
+            if store.spec.local is None:
+                continue
+            contents = await store.contents_within(STORE_TIMEOUT)
+            bodies = [manifest.body for manifest in contents.manifests if manifest.body.schedule == ANONYMOUS]
+            used = sum(body.stored_size for body in bodies if names.parse_timestamp(body.finished) > kept_since)
+            if used and used > (await asyncio.to_thread(shutil.disk_usage, store.spec.local.path)).free:
+                raise Unauthorized(
+                    f"Backups that were requested without a token take {size(used)} in {store.address}, which is more "
+                    "than is still free there. Send the token of `serve --token-file`, or delete some of them.",
+                    reason="TooManyAnonymousBackups",
+                )
+
+    def start_backup(self, operation: Operation, options: Mapping[str, Any], only: Sequence[str] = ()) -> Operation:
+        """Back up to every store, or to those whose address is in `only`.
+
+        Raises Refused if the options do not apply, there is no store or no key, or another operation is running.
+        """
+        if not self.stores:
+            raise Refused(NO_STORE, reason="NoStore")
+        policy = self._settings.backups
+        if options.get("method") == "physical":
+            message = "`matriarch serve` takes logical backups. Use `matriarch backup --method physical` instead."
+            raise Refused(message, reason="Unsupported")
+        common = BackupTask(
+            compression=policy.compress,
+            encryption=policy.encrypt,
+            schedule=_schedule_of(operation),
+        )
+        task = self._database.backup_task(common, options)
+        if policy.lacks_key:
+            raise Refused(NO_KEY, reason=Reason.KEY_MISSING)
+        chosen = [store for store in self.stores if not only or store.address in only]
+        operation.pending_stores = [store.address for store in chosen]
+
+        async def work() -> str:
+            messages = []
+            for number, store in enumerate(chosen, 1):
+                name = operation.name if number == 1 else f"{operation.name}-{number}"
+                try:
+                    message = await self._back_up(operation, store, replace(task, resource=name))
+                except MatriarchError as error:
+                    message = str(error)
+                messages.append(self.labelled(store, message))
+            if operation.emptied:
+                messages.append(operation.emptied)
+            if operation.pending_stores:
+                record_failed_backup(self._settings.url, operation.pending_stores, " ".join(messages))
+                raise Unavailable(" ".join(messages))
+            return " ".join(messages)
+
+        return self.operations.start(operation, work)
+
+    def labelled(self, store: StoreReader, message: str) -> str:
+        return f"{store.address}: {message}" if len(self.stores) > 1 else message
+
+    async def _back_up(self, operation: Operation, store: StoreReader, task: BackupTask) -> str:
+        # A backup waits minutes for an unavailable store, which would delay the others.
+        if len(self.stores) > 1 and not (contents := await store.contents.get()).readable:
+            raise Unavailable(str(contents.problem))
+        operation.tracker = ProgressTracker()
+        operation.stop = StopFlag()  # A failed backup may have set the previous flag.
+        open_folder = cache(partial(open_store, stop=operation.stop))
+        keys = self._settings.backups.keys if task.encryption else ()
+        folder = await folder_for_backup(store.spec, open_folder, self._settings.url, keys=keys)
+        transfer = self._transfer(operation, open_folder(folder))
+        opened = await self._database.backup(task, transfer)
+        operation.manifest = operation.manifest or opened.manifest
+        body = opened.body
+        operation.pending_stores.remove(store.address)
+        if store.spec.local is not None:
+            record_used_directory(store.spec.local.path)
+        store.contents.invalidate()
+        contents = await store.contents_within(STORE_TIMEOUT)
+        operation.emptied = operation.emptied or describe_problem(contents.emptying, datetime.now(UTC))
+        policy = self._settings.backups
+        if operation.is_scheduled:
+            await self._apply_retention(transfer, replace(policy.retention, schedule=SCHEDULE))
+        if task.schedule and any(manifest.body.schedule == ANONYMOUS for manifest in contents.manifests):
+            rules = replace(policy.retention, weekly=None, monthly=None, yearly=None, schedule=ANONYMOUS)
+            await self._apply_retention(transfer, rules)
+        messages = [f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings]
+        if operation.is_anonymous:
+            days = counted(policy.retention_days, "day")
+            messages.append(f"It was requested without a token, so it expires after {days}.")
+        return " ".join(messages)
+
+    async def start_restore(
+        self, operation: Operation, options: Mapping[str, Any], stored: Sequence[tuple[StoreReader, StoredBackup]]
+    ) -> Operation:
+        """Raises Refused if the options do not apply, the backup is unknown, or a requested operation is running."""
+        refuse_options(options, ("backupId", "target"))
+        target = options.get("target")
+        operation.target = target
+        if target is not None:
+            self._database.check_copy(target)
+        else:
+            self._require_current_database()
+        if options["backupId"] == "latest" and stored:
+            stored = _candidates_for_latest(stored)
+        by_name = {backup.manifest.name: (store, backup.manifest) for store, backup in stored}
+        candidates = [names.BackupCandidate(name, manifest.body.resource) for name, (_, manifest) in by_name.items()]
+        store, manifest = by_name[names.find(options["backupId"], candidates)]
+        operation.manifest = manifest
+        if options["backupId"] == "latest" and target is None and self._settings.is_project:
+            subject = self._settings.subject
+            if isinstance(subject, Path) and not file_size(subject):
+                operation.tracker.warnings += check_other_file(manifest, subject, store.open_folder(store.spec))
+        task = RestoreTask(
+            backup=manifest.body.name,
+            mode="in-place" if target is None else "new",
+            restore_id=f"serve-{names.new_id()}",
+            keep_old=True,
+            manifest_sha256=manifest.sha256,
+            allow_unencrypted=not self._settings.backups.encrypt,
+        )
+
+        async def work() -> str:
+            url = self._settings.url
+            open_folder = cache(partial(open_store, stop=operation.stop))
+            if target is None and options["backupId"] == "latest":
+                operation.tracker.warnings += await check_latest(store.spec, open_folder, url, store.own.includes)
+                operation.tracker.warnings += _later_writes(await store.contents.get(), manifest)
+            folder = await in_thread(lambda: generations.locate(store.spec, open_folder, task.backup))
+            transfer = self._transfer(operation, open_folder(store.spec.below(folder or "")))
+            state = None
+            if manifest.body.sqlite is not None and options["backupId"] == "latest":
+                state = await in_thread(lambda: self._newest_state(store, (transfer.store, manifest)))
+            if state is None:
+                result = await self._database.restore(task, target, transfer, None)
+            else:
+                base = state.manifest
+                operation.manifest = base
+                transfer = self._transfer(operation, state.store)
+                later = replace(task, backup=base.body.name, manifest_sha256=base.sha256)
+                result = await self._database.restore(later, target, transfer, state)
+            if target is None and self._settings.is_project:
+                operation.tracker.warnings += await hand_over(Project.find(), self._settings.stores, url, manifest)
+            restored = (
+                f"Restored {state.description if state else result.backup_name} to {', '.join(result.databases)}."
+            )
+            notes = [f"The replaced database is kept as {name}." for name in result.kept]
+            notes += [f"The replaced rows are kept in the schema {name}." for name in result.kept_schemas]
+            return " ".join([restored, *notes, *operation.tracker.warnings])
+
+        if target is None and (running := self.operations.running) is not None and running.is_scheduled:
+            await self.operations.cancel()  # A recovery script cannot know the schedule, which retries later.
+        return self.operations.start(operation, work)
+
+    def _newest_state(self, store: StoreReader, newest: Located) -> StoredState | None:
+        """Return the state that a continuous backup of SQLite stored after the newest backup, in any store."""
+        history = [
+            located for located in History(self._settings.stores, store.open_folder) if store.own.includes(*located)
+        ]
+        return state_to_restore(newest, history, "backupId or `restore --target-time`")
+
+    def _transfer(self, operation: Operation, store: Store) -> Transfer:
+        return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
+
+    async def _apply_retention(self, transfer: Transfer, rules: Retention) -> None:
+        """Delete a schedule's expired backups. A failure becomes an event, because the backup itself succeeded."""
+        request = retention.Request(
+            store=transfer.store,
+            keys=transfer.keys if self._settings.backups.encrypt else (),
+            rules=rules,
+            select_own=partial(select_expirable, self._settings.subject, transfer.keys),
+        )
+        subject = f"BackupSchedule/{rules.schedule}"
+        transfer.tracker.step("Applying retention")
+        try:
+            outcome = await in_thread(lambda: retention.apply_retention(request, transfer.tracker, transfer.stop))
+        except MatriarchError as error:
+            self.operations.record(subject, "RetentionFailed", str(error), warning=True)
+            return
+        if outcome.frozen is not None:
+            self.operations.record(subject, "RetentionOnHold", outcome.frozen, warning=True)
+        elif outcome.summary:
+            self.operations.record(subject, "BackupsExpired", outcome.summary)
+
+
+def _schedule_of(operation: Operation) -> str | None:
+    if operation.is_scheduled:
+        return SCHEDULE
+    return ANONYMOUS if operation.is_anonymous else None
+
+
+def _later_writes(contents: StoreContents, restored: Manifest) -> list[str]:
+    until = contents.archived_until
+    if restored.body.sqlite is not None:  # Its restore includes them.
+        return []
+    if until is None or until <= names.parse_timestamp(restored.body.started):
+        return []
+    command = f"matriarch restore --target-time {names.timestamp(until)}"
+    return [f"The WAL archive has later writes than this backup. To get them, run `{command}`."]
+
+
+def _candidates_for_latest(
+    stored: Sequence[tuple[StoreReader, StoredBackup]],
+) -> list[tuple[StoreReader, StoredBackup]]:
+    """Return the backups of this database. Raises Refused if their newest is not the obvious one to restore."""
+    own = [(store, backup) for store, backup in stored if backup.id in store.own_ids]
+    own = [pair for pair in own if pair[1].manifest.body.schedule != BASE_SCHEDULE] or own
+    if not own:
+        raise only_other_databases()
+    newest_store, _ = own[0]
+    newest_store.own.require_unambiguous()
+    refuse_if_emptied(current_emptying(backup.manifest for _, backup in own), "backupId")
+    dated_correctly = {manifest.key for manifest in without_wrong_dates([backup.manifest for _, backup in own])}
+    return [(store, backup) for store, backup in own if backup.manifest.key in dated_correctly]

@@ -1,0 +1,101 @@
+"""What `matriarch serve` needs from a database engine."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Protocol
+
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.decide.conditions import Condition
+from matriarch.decide.health.assessment import Node
+from matriarch.jobs.result import RestoreResult
+from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.local.transfer import Transfer
+from matriarch.repository.manifest import OpenedManifest
+from matriarch.web import models
+
+if TYPE_CHECKING:
+    from matriarch.backup.sqlite.pages.states import StoredState
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """The state of a database that responds. The first node is the one at the URL."""
+
+    version: str
+    nodes: list[models.Node]
+    storage: models.Storage
+    mode: str = "alone"
+    closed_by_import: bool = False
+    checksum_failures: int = 0
+    tablespaces: tuple[str, ...] = ()  # those outside the data directory
+    is_behind: bool = False
+    """Whether this is a standby that may lack commits of its primary, so that its backups lack them too."""
+    replayed_at: datetime | None = None  # the last commit that it has
+    replication_faults: tuple[Condition, ...] = ()
+    replication_nodes: tuple[Node, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DataCheck:
+    damage: Corrupt | None = None
+    """The finding of the last check that finished. None means that no damage is known."""
+    failure: MatriarchError | None = None
+    """Why the current data could not be checked."""
+
+
+class Database(Protocol):
+    engine: models.Engine
+    name: str
+    address: str
+    """Identifies the database in messages, without user and password."""
+
+    def reading(self) -> AbstractAsyncContextManager[None]:
+        """Surround any other access to the database. Raises Refused while a restore needs it to itself."""
+
+    async def probe(self) -> Probe: ...
+
+    async def check_data(self) -> DataCheck:
+        """Check the data, where that is cheap."""
+
+    def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
+        """Complete the task with a request's options. Raises Refused if the engine lacks one of them."""
+
+    async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest: ...
+
+    def check_copy(self, target: str) -> None:
+        """Raise Refused unless a backup can be restored to a copy with this name."""
+
+    async def restore(
+        self, task: RestoreTask, target: str | None, transfer: Transfer, state: StoredState | None
+    ) -> RestoreResult:
+        """`state` is a later state of a SQLite database than that of the task's backup."""
+
+
+def refuse_options(options: Mapping[str, Any], supported: tuple[str, ...]) -> None:
+    """Raise Refused if a request has an option that is not among `supported`."""
+    for name in sorted(options.keys() - {"cluster", "namespace", *supported}):
+        raise Refused(f"`matriarch serve` does not support {name} for this database: omit it.", reason="Unsupported")
+
+
+def node(name: str, node_id: str, role: str) -> models.Node:
+    """Return a running instance about which nothing more is known."""
+    return {
+        "name": name,
+        "nodeId": node_id,
+        "role": role,
+        "state": "running",
+        "ready": True,
+        "upstream": None,
+        "voter": False,
+        "promotable": False,
+        "timeline": None,
+        "lsn": None,
+        "lagBytes": None,
+        "lagSeconds": None,
+        "kubernetesNode": None,
+        "message": None,
+    }

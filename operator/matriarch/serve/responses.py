@@ -1,0 +1,127 @@
+"""Convert the store's contents and the operations of `matriarch serve` into responses. Pure."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from urllib.parse import quote
+
+from matriarch.migrations.plan import Plan
+from matriarch.repository.inventory import StoredBackup
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.names import parse_timestamp
+from matriarch.serve.operations import Operation
+from matriarch.web import models
+from matriarch.web.responses import timestamp
+from matriarch.web.routes import BACKUPS, RESTORES
+
+NAMESPACE = "local"
+
+
+def backup_name(manifest: Manifest) -> str:
+    return manifest.body.resource or manifest.body.name
+
+
+def finished(manifest: Manifest) -> models.Time:
+    return timestamp(parse_timestamp(manifest.body.finished))
+
+
+def stored_backup(cluster: str, stored: StoredBackup, *, verified: bool = False) -> models.Backup:
+    manifest = stored.manifest
+    body = stored.manifest.body
+    operation = Operation(
+        "Backup",
+        backup_name(manifest),
+        manifest=manifest,
+        state="Complete",
+        message=" ".join(body.warnings),
+        started=parse_timestamp(body.started),
+        completed=parse_timestamp(body.finished),
+    )
+    return {**backup(cluster, operation), "verified": verified and stored.is_good, "defect": stored.problem or None}
+
+
+def backup(cluster: str, operation: Operation) -> models.Backup:
+    body = operation.manifest.body if operation.manifest is not None else None
+    return {
+        "backupId": body.file if body else None,
+        "id": body.id if body else None,
+        "name": operation.name,
+        "namespace": NAMESPACE,
+        "cluster": cluster,
+        "method": "physical" if body and body.physical else "logical",
+        "state": operation.state,
+        "message": operation.message,
+        "created": timestamp(operation.started),
+        "started": timestamp(operation.started),
+        "completed": timestamp(operation.completed) if operation.completed else None,
+        "sizeBytes": body.size if body else None,
+        "storedBytes": body.stored_size if body else None,
+        "rows": body.rows if body and not body.physical else None,
+        "encrypted": body.encryption is not None if body else None,
+        "verified": False,
+        "suspect": bool(body and body.suspect),
+        "defect": None,
+        "store": None,
+        "expires": None,
+        "progress": _progress(operation),
+        "watch": f"{BACKUPS}/{quote(operation.name, safe='')}",
+    }
+
+
+def restore(cluster: str, operation: Operation) -> models.Restore:
+    assert operation.manifest is not None
+    return {
+        "backupId": operation.manifest.body.file,
+        "backup": backup_name(operation.manifest),
+        "name": operation.name,
+        "namespace": NAMESPACE,
+        "cluster": operation.target or cluster,
+        "inPlace": operation.target is None,
+        "state": operation.state,
+        "message": operation.message,
+        "created": timestamp(operation.started),
+        "started": timestamp(operation.started),
+        "completed": timestamp(operation.completed) if operation.completed else None,
+        "safetyBackup": None,
+        "steps": [],
+        "progress": _progress(operation),
+        "watch": f"{RESTORES}/{quote(operation.name, safe='')}",
+    }
+
+
+def _progress(operation: Operation) -> models.Progress | None:
+    if operation.completed is not None:
+        return None
+    status = operation.tracker.read().to_status(timestamp(datetime.now(UTC)))
+    return {
+        "step": status.get("step"),
+        "percent": status.get("percent"),
+        "estimatedCompletion": status.get("estimatedCompletion"),
+    }
+
+
+def migration(name: str, plan: Plan, now: datetime) -> models.Migration:
+    applied = plan.names("Applied")
+    blocking = next((state for state in ("Failed", "Changed", "Missing") if plan.names(state)), None)
+    reason = "UpToDate" if plan.up_to_date else f"Migration{blocking or 'Pending'}"
+    summary = f"{len(applied)} of {len(plan.migrations)} migrations are applied."
+    outdated_state = "Failed" if blocking else "Pending"
+    return {
+        "name": name,
+        "upToDate": plan.up_to_date,
+        "state": "Ready" if plan.up_to_date else outdated_state,
+        "reason": reason,
+        "message": summary if plan.up_to_date else f"{summary} See `matriarch migrate status`.",
+        "checked": timestamp(now),
+        "backup": None,
+        "appliedCount": len(applied),
+        "pendingCount": len(plan.pending),
+        "latest": applied[-1] if applied else None,
+        "pending": list(plan.pending),
+        "failed": list(plan.names("Failed")),
+        "changed": list(plan.names("Changed")),
+        "missing": list(plan.names("Missing")),
+        "outOfOrder": [each.name for each in plan.migrations if each.out_of_order],
+        "invalidIndexes": list(plan.invalid_indexes),
+        "run": None,
+    }

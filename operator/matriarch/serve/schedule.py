@@ -1,0 +1,46 @@
+"""Take the backups of BACKUP_SCHEDULE, and make up for those that were missed or have failed."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+
+from matriarch.common.backoff import backoff
+from matriarch.local.configuration import BackupPolicy
+from matriarch.serve.backups import Backups
+from matriarch.serve.conditions import is_overdue
+from matriarch.serve.operations import Operation
+
+POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended
+FIRST_RETRY_DELAY = timedelta(seconds=10)
+MAX_RETRY_DELAY = timedelta(hours=1)
+
+
+async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> None:
+    """Run until cancelled. A retry writes only to the stores that still lack the backup."""
+    if policy.cron is None or policy.lacks_key:
+        return
+    now = datetime.now(UTC)
+    pending = []
+    for store in backups.stores:
+        contents = await store.contents.get()
+        if not contents.readable or is_overdue(contents, policy, now):  # After a boot, the network may come up late.
+            pending.append(store.address)
+    due = policy.next_run(now)
+    not_before = now
+    attempts = 0
+    while True:
+        now = datetime.now(UTC)
+        if due is not None and now >= due:
+            pending = [store.address for store in backups.stores]
+            due = policy.next_run(now)
+            not_before = now
+            attempts = 0
+        if pending and now >= not_before and backups.operations.running is None:
+            operation = Operation("Backup", f"{cluster}-scheduled-{now:%Y%m%d-%H%M%S}", is_scheduled=True)
+            backups.start_backup(operation, {}, pending)
+            await operation.ended.wait()
+            pending = operation.pending_stores
+            attempts = attempts + 1
+            not_before = datetime.now(UTC) + backoff(attempts, FIRST_RETRY_DELAY, MAX_RETRY_DELAY)
+        await asyncio.sleep(POLL_SECONDS)
