@@ -9,7 +9,7 @@ from matriarch.backup.postgresql.wal_archive import expire as engine
 from matriarch.backup.postgresql.wal_archive.overview import read_everything
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.standalone.backups import sqlite_states
+from matriarch.cli.standalone.backups import sqlite_chains
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, show, show_json
@@ -101,7 +101,7 @@ def _read_other_generations(access: StoreAccess, current: Store) -> dict[str, Re
 def _show_recovery(access: StoreAccess, options: StoreOptions) -> None:
     store = access.call(access.open_cluster, "inspecting the store")
     if access.call(lambda: holds_sqlite(store), "inspecting the store"):
-        sqlite_states.show_chains(access, store, as_json=options.as_json)
+        sqlite_chains.show_chains(access, store, as_json=options.as_json)
         return
     recovery = access.call(lambda: read_everything(store, access.keys)[1], "inspecting the WAL archive")
     others = access.call(lambda: _read_other_generations(access, store), "inspecting the WAL archive")

@@ -1,24 +1,19 @@
-"""Choose the state of a SQLite database that a restore or a drill reads, and report the states in a store."""
+"""Choose the state of a SQLite database that a restore or a drill reads."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from matriarch.backup.sqlite.pages.states import StoredState, find_state
-from matriarch.cli import terminal
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common import console
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.sqlite.pages import Chain, format_time
-from matriarch.repository import page_chains
+from matriarch.decide.sqlite.pages import format_time
 from matriarch.repository.history import History, Located
 from matriarch.repository.manifest import OpenedManifest
-from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.manifest_reader import find_trusted, require_engine
-from matriarch.repository.stores.base import Store
 
 _CLOCK_TOLERANCE = timedelta(minutes=1)  # The time may have been read on another machine.
 
@@ -57,47 +52,3 @@ def open_base(access: StoreAccess, state: StoredState, *, allow_unencrypted: boo
     if len(access.specs) > 1:  # The state may be in another store than the newest backup.
         console.note(f"reading the changes in {state.store.address}")
     return find_trusted(state.store, state.manifest.body.name, access.keys, allow_unencrypted)
-
-
-def show_chains(access: StoreAccess, store: Store, *, as_json: bool) -> None:
-    """Print the times that can be restored, from the listing alone. Exit with 1 if a change set is missing."""
-
-    def read() -> list[tuple[str, Chain]]:
-        index = ManifestIndex(store)
-        manifests = filter(None, map(index.get, page_chains.backups_with_chains(store)))
-        return [(base.body.name, each) for base in manifests for each in page_chains.read_base(store, base).chains]
-
-    chains = sorted(access.call(read, "listing the changes"), key=lambda pair: pair[1].start)
-    if not chains:
-        raise Refused(
-            "--recovery shows the changes that `matriarch serve --continuous` stores, and this store has none. "
-            "`matriarch backups` lists the SQLite backups.",
-            reason="Usage",
-        )
-    documents = [chain_json(backup, each, each.restorable_until) for backup, each in chains]
-    missing = [each.missing for _, each in chains if each.missing]
-    if as_json:
-        terminal.show_json({"chains": documents, "gaps": missing})
-    else:
-        print_chains(documents)
-        for key in missing:
-            console.note(f"gap: the change set {key} is missing")
-    if missing:
-        raise SystemExit(terminal.Exit.DEGRADED)
-
-
-def chain_json(backup: str, chain: Chain, until: datetime | None) -> dict[str, Any]:
-    return {
-        "backup": backup,
-        "folder": chain.folder,
-        "changeSets": len(chain.change_sets),
-        "from": format_time(chain.start),
-        "to": format_time(until) if until else None,
-    }
-
-
-def print_chains(chains: Sequence[dict[str, Any]]) -> None:
-    """Print the results of `chain_json`."""
-    if chains:
-        rows = [(row["backup"], str(row["changeSets"]), row["from"], row["to"] or "-") for row in chains]
-        terminal.show(terminal.table(("CHANGES AFTER", "CHANGE SETS", "FROM", "RESTORABLE TO"), rows))

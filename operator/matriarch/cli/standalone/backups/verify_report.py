@@ -14,7 +14,7 @@ from matriarch.backup.postgresql.wal_archive.verify import ArchiveVerification
 from matriarch.backup.sqlite.pages.verify import ChainVerification
 from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.recovery_window import describe_loss, print_recovery, recovery_json
-from matriarch.cli.standalone.backups.sqlite_states import chain_json, print_chains
+from matriarch.cli.standalone.backups.sqlite_chains import chain_json, print_chains
 from matriarch.cli.standalone.context import describe
 from matriarch.cli.terminal import show
 from matriarch.common.console import note
