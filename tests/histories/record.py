@@ -45,8 +45,7 @@ def is_part_of(restored: State, held: State) -> bool:
 
 
 def as_text(time: float) -> str:
-    moment = datetime.fromtimestamp(round(time, 3), UTC)
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    return datetime.fromtimestamp(time, UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
 
 
 def from_text(text: str) -> float:

@@ -9,8 +9,6 @@ from tests.histories.history import History
 from tests.histories.play import play
 from tests.histories.world import Violation
 
-# Every history of PostgreSQL has this violation, at its first base backup.
-ALWAYS = "a stated time at the start of a range is refused with TargetTooEarly"
 SOUND = [
     "sqlite bucket 2d: write 50; deploy rollback; rotate_key; new_machine lost same_path",
     "sqlite folder 2d: days 1; write 50; days 1; days 1",
@@ -30,7 +28,6 @@ OPEN = [
     ("sqlite folder 7d: lose_database corrupt", 4, "latest is refused with DatabaseCorrupt"),
     ("sqlite folder 7d: damage corrupt changes 0 folder verify", 5, "no protection hours after damage"),
     ("sqlite folder 7d: damage delete everything 0 folder wait", 5, "a loss is not reported"),
-    ("postgresql folder 7d:", 1, ALWAYS),
     ("postgresql folder 7d: restore rest latest place", 2, "through REST, latest returns less than status promised"),
 ]
 
@@ -41,9 +38,9 @@ class LawBroken(AssertionError):  # noqa: N818 - it is a failed assertion
 
 @pytest.mark.parametrize("replay", SOUND)
 def test_no_law_is_broken(replay):
-    result = play(History.parse(replay), Checkout(), lambda violation: violation.kind != ALWAYS)
+    result = play(History.parse(replay), Checkout())
     print(result.log)
-    assert [str(violation) for violation in result.violations if violation.kind != ALWAYS] == []
+    assert [str(violation) for violation in result.violations] == []
 
 
 def expected_failure(replay: str, law: int, kind: str):

@@ -200,10 +200,12 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     assert healthy == dict.fromkeys(healthy, case.is_healthy)
 
     (window,) = verified["windows"]
-    assert window["from"][:19] == backups[case.good[0]].body.finished[:19]
+    finished = datetime.fromisoformat(backups[case.good[0]].body.finished)
+    assert 0 <= (datetime.fromisoformat(window["from"]) - finished).total_seconds() < 1
     assert listing["recovery"]["windows"] == [window]
-    assert recovery(cluster, resources, [], [])["windows"] == [{"start": window["from"], "end": window["to"]}]
-    assert f"{window['from']} to {window['to']}" in render_status(cluster, now)
+    end = f"{window['to'][:19]}Z"  # A cluster's status has whole seconds.
+    assert recovery(cluster, resources, [], [])["windows"] == [{"start": window["from"], "end": end}]
+    assert f"{window['from']} to {end}" in render_status(cluster, now)
 
     expire.retain(store, (KEY,), Retention(count=1), None)
     assert backups[case.good[-1]].body.id in backup_ids(store)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from types import MappingProxyType
 
 from matriarch.decide.restore.segment_ranges import SegmentRanges
@@ -122,6 +122,16 @@ def merge_periods(periods: Iterable[tuple[datetime, datetime]]) -> list[tuple[da
         else:
             merged.append((first, last))
     return merged
+
+
+def round_inwards(first: datetime, last: datetime, *, keeps_end: bool) -> tuple[datetime, datetime]:
+    """Round a period to the whole seconds inside it, if it has any.
+
+    Before a gap, use `keeps_end`: the period then ends at a commit, which no other time would restore.
+    """
+    start = first + timedelta(microseconds=-first.microsecond % 1_000_000)
+    end = last if keeps_end else last.replace(microsecond=0)
+    return (start, end) if start <= end else (first, last)
 
 
 def leads(base: BaseBackup, line_of: Iterable[Switch]) -> bool:

@@ -21,6 +21,7 @@ from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
+from matriarch.decide.restore.recovery_window import round_inwards
 from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.jobs.result import MAX_DEFECTS, BaseResult, GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
@@ -133,6 +134,12 @@ def _gaps(contents: Restorable) -> tuple[GapResult, ...] | str:
     )
 
 
+def _windows(contents: Restorable) -> tuple[tuple[str, str], ...]:
+    """The cluster's status has whole seconds, and a recovery refuses any time before the end of its backup."""
+    rounded = [round_inwards(*window, keeps_end=True) for window in contents.windows[-MAX_REPORTED_GAPS:]]
+    return tuple((timestamp(since), timestamp(until)) for since, until in rounded)
+
+
 def _bases(contents: Restorable) -> tuple[BaseResult, ...]:
     """Return the oldest and the two newest good physical backups after the last gap."""
     bases = [base_of(backup.manifest.body) for backup in reversed(contents.backups) if backup.id in contents.good]
@@ -176,7 +183,7 @@ def _wal_result(
         newest=newest,
         gaps=None if isinstance(gaps, str) else gaps,
         unsure=gaps[:MAX_SHORT_TEXT] if isinstance(gaps, str) else None,
-        windows=tuple((timestamp(since), timestamp(until)) for since, until in contents.windows[-MAX_REPORTED_GAPS:]),
+        windows=_windows(contents),
         bases=_bases(contents),
         oldest_backup=oldest.finished if oldest is not None else None,
         oldest_schedule=oldest.schedule if oldest is not None else None,

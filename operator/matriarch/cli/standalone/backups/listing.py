@@ -14,7 +14,7 @@ from matriarch.backup.sqlite.compare import compare as compare_sqlite
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import VerifyOptions
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json
+from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json, stated_windows
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import Exit, show, show_json
 from matriarch.common import console
@@ -117,8 +117,8 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
         note(f"damaged: {broken.error}")
     for folder in folders:
         if folder.restorable.segments and not as_json:
-            for first, last in folder.restorable.windows:
-                note(f"Point-in-time recovery: {first:%Y-%m-%dT%H:%M:%SZ} to {last:%Y-%m-%dT%H:%M:%SZ}")
+            for first, last in stated_windows(folder.restorable):
+                note(f"Point-in-time recovery: {first} to {last}")
     if restorable.archive_problem:
         note(f"warning: {restorable.archive_problem}")
     all_usable = all(state.usable for folder in folders for state in folder.states.values())

@@ -11,6 +11,7 @@ from matriarch.cli import terminal
 from matriarch.cli.terminal import show
 from matriarch.common.console import note
 from matriarch.common.plural import counted
+from matriarch.decide.restore.recovery_window import RecoveryRange, round_inwards
 from matriarch.postgres.lsn import format_lsn
 
 _MAX_LISTED_OBJECTS = 10
@@ -26,7 +27,7 @@ def print_recovery(restorable: Restorable) -> None:
             state = "good" if span.backup in restorable.good else "not good"
             if span.gap:
                 state = f"gap: {span.gap}"
-            times = (_time(span.first_time), _time(span.last_time))
+            times = _ends(span)
             positions = (format_lsn(span.first), format_lsn(span.last))
             rows.append((span.backup, str(span.timeline), *times, *positions, state))
         show(terminal.table(head, rows))
@@ -39,8 +40,8 @@ def print_recovery(restorable: Restorable) -> None:
             f"There is no physical backup: the archive's {counted(restorable.segments, 'segment')} cannot be restored "
             "alone."
         )
-    for first, last in restorable.windows:
-        show(f"Any point in time from {_time(first)} to {_time(last)} can be restored.")
+    for first, last in stated_windows(restorable):
+        show(f"Any point in time from {first} to {last} can be restored.")
     for gap in restorable.recovery.gaps:
         note(f"gap: {gap}")
     if restorable.recovery.reaches:
@@ -77,18 +78,38 @@ def recovery_json(restorable: Restorable) -> dict[str, Any]:
                 "timeline": span.timeline,
                 "firstLsn": format_lsn(span.first),
                 "lastLsn": format_lsn(span.last),
-                "firstTime": _time(span.first_time),
-                "lastTime": _time(span.last_time),
+                "firstTime": _ends(span)[0],
+                "lastTime": _ends(span)[1],
                 "gap": span.gap or None,
             }
             for span in restorable.recovery.reaches
         ],
-        "windows": [{"from": _time(first), "to": _time(last)} for first, last in restorable.windows],
+        "windows": [{"from": first, "to": last} for first, last in stated_windows(restorable)],
         "timesFrom": "the backup's manifest, and the last commit or else the store's clock",
         "gaps": list(restorable.recovery.gaps),
         "unreachableTimelines": list(restorable.recovery.unreachable),
         "notUnderstood": list(restorable.strange),
     }
+
+
+def stated_windows(restorable: Restorable) -> list[tuple[str, str]]:
+    """Return the restorable periods as text. Both ends of each are valid recovery targets."""
+    if not restorable.segments:  # Without an archive, each is just the end of a backup.
+        return [(_time(first), _time(last)) for first, last in restorable.windows]
+    before_gaps = {span.last_time for span in restorable.recovery.reaches if span.gap}
+    periods = [
+        round_inwards(first, last, keeps_end=last in before_gaps) for first, last in restorable.windows if first < last
+    ]
+    return [(_exact_time(first), _exact_time(last)) for first, last in periods]
+
+
+def _ends(span: RecoveryRange) -> tuple[str, str]:
+    first, last = round_inwards(span.first_time, span.last_time, keeps_end=bool(span.gap))
+    return _exact_time(first), _exact_time(last)
+
+
+def _exact_time(time: datetime) -> str:
+    return f"{time:%Y-%m-%dT%H:%M:%S.%fZ}" if time.microsecond else _time(time)
 
 
 def _time(time: datetime) -> str:
