@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from matriarch.backup.sqlite.pages import scan, shipper
-from matriarch.backup.sqlite.pages.states import restorable_until
+from matriarch.backup.sqlite.pages.states import is_good_base, restorable_until
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.jobs.spec import BackupTask
 from matriarch.repository import expire
@@ -149,7 +149,7 @@ def test_idle_database_is_not_scanned_but_its_recovery_point_advances(project, s
 
     monkeypatch.setattr(time, "monotonic", lambda real=time.monotonic: real() + shipper.IDLE_RECORD_SECONDS)
     worker.ship()
-    assert (len(scans), store.calls) == (1, {"list": 1, "put": 1})
+    assert (len(scans), store.calls) == (1, {"get": 2, "list": 1, "put": 1})
     assert restorable_until(project.store, ManifestIndex(project.store).walk()) > idle
 
 
@@ -311,7 +311,7 @@ def test_bad_change_set_is_named_with_the_last_reachable_time(project, damage, r
     assert not (project.folder / "restored.db").exists()
     restored = restore_state(project, datetime.fromisoformat(time_of(good)), keys=keys)
     assert query(restored, "SELECT count(*) FROM note") == [4]
-    assert list(project.store.list("checks")) == []  # The backup itself is still good.
+    assert is_good_base(project.store, next(ManifestIndex(project.store).walk()))
 
 
 def test_writer_replaces_a_chain_that_lost_an_object(project, started, monkeypatch):

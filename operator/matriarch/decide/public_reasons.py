@@ -34,7 +34,7 @@ _BACKUPS = """
     NoStore UnknownStore StoreUnavailable StoreFull StoreRefused StoreOverwrites StoreNotGrown StoreNotMade
     CheckingStore WaitingForStore BucketMissing BucketNotLocked NotVersioned CredentialsMissing CredentialsRefused
     ClockSkewed PrefixOwnedByAnother SecretReassigned KeyMissing BadKey WrongKey Unencrypted
-    ObjectCorrupt ObjectMissing ManifestCorrupt ManifestMissing EmptyBackup WalMissing NoRoom
+    ObjectCorrupt ObjectMissing ManifestCorrupt ManifestMissing EmptyBackup WalMissing NoRoom ChangesLost
     ExpiryFailed RetentionFailed RetentionOnHold RetentionInProgress ContinuousBackupFailed ContinuousBackupResumed
     DrillStarted DrillPassed DrillOverdue NoBackup Passed
 """

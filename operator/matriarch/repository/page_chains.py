@@ -1,6 +1,7 @@
 """Name, list and delete the chains of changed pages that follow a SQLite backup. This needs no key.
 
     pages/<backup id>/<chain id>/<sequence>-<time>-<rows>-<bookkeeping rows>.pages.gz[.enc]
+    pages/<backup id>/<chain id>/<sequence>-<time>.pause
     pages/<backup id>/<chain id>/idle.json
 
 The chain's ID is random, so two writers never use the same key, even in a store without conditional writes. Releases
@@ -16,7 +17,7 @@ from datetime import UTC, datetime
 
 from matriarch.common.workers import map_ahead
 from matriarch.decide.sqlite.pages import Base, Chain, ChangeSet, IdleRecord
-from matriarch.repository import names
+from matriarch.repository import names, page_damage
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.stores.base import PARALLEL_REQUESTS, Entry, Store, delete_all
@@ -25,8 +26,8 @@ FOLDER = "pages"
 _IDLE_RECORD = "idle.json"
 _OBJECT = re.compile(
     rf"(?P<folder>{FOLDER}/(?P<base>[a-z0-9]{{6,32}})/[a-z0-9]{{6,32}})/(?:idle\.json|"
-    r"(?P<sequence>[0-9]{10})-(?P<time>[0-9]{8}T[0-9]{6}\.[0-9]{3}Z)-(?P<rows>[0-9]{1,19})-(?P<bookkeeping>[0-9]{1,19})"
-    r"\.pages\.gz(?:\.enc)?)"
+    r"(?P<sequence>[0-9]{10})-(?P<time>[0-9]{8}T[0-9]{6}\.[0-9]{3}Z)"
+    r"(?:\.pause|-(?P<rows>[0-9]{1,19})-(?P<bookkeeping>[0-9]{1,19})\.pages\.gz(?:\.enc)?))"
 )
 
 
@@ -41,9 +42,17 @@ def new_chain_folder(backup_id: str) -> str:
 def change_set_key(
     folder: str, *, sequence: int, time: datetime, rows: int, bookkeeping_rows: int, encrypted: bool
 ) -> str:
-    compact_time = names.timestamp(time).replace("-", "").replace(":", "")
     extension = ".pages.gz.enc" if encrypted else ".pages.gz"
-    return f"{folder}/{sequence:010d}-{compact_time}-{rows}-{bookkeeping_rows}{extension}"
+    return f"{folder}/{sequence:010d}-{_compact(time)}-{rows}-{bookkeeping_rows}{extension}"
+
+
+def _compact(time: datetime) -> str:
+    return names.timestamp(time).replace("-", "").replace(":", "")
+
+
+def write_pause(store: Store, folder: str, pause: IdleRecord) -> None:
+    """The name has all the content, so that a listing is enough."""
+    store.put(f"{folder}/{pause.sequence:010d}-{_compact(pause.until)}.pause", canonical({"format": 1}))
 
 
 def write_idle_record(store: Store, folder: str, record: IdleRecord) -> None:
@@ -73,27 +82,36 @@ def read_base(store: Store, manifest: Manifest, *, with_chains: bool = True) -> 
 
 def read_chains(store: Store, prefix: str) -> tuple[Chain, ...]:
     """Return the chains in the folder of a backup or of one chain, oldest first."""
-    change_sets: dict[str, list[ChangeSet]] = {}
-    idle_folders = []
+    listings: dict[str, list[Entry]] = {}
     for entry in store.list(prefix):
-        if (match := _OBJECT.fullmatch(entry.key)) is None:
-            continue
-        in_folder = change_sets.setdefault(match["folder"], [])
-        if match["sequence"] is None:
-            idle_folders.append(match["folder"])
-        elif (change_set := _parse_change_set(entry, match)) is not None:
-            in_folder.append(change_set)
-    records = map_ahead(lambda folder: _read_idle_record(store, folder), idle_folders, PARALLEL_REQUESTS)
-    idle = dict(zip(idle_folders, records, strict=True))
-    chains = [Chain(folder, tuple(listed), idle.get(folder)) for folder, listed in change_sets.items()]
+        if (match := _OBJECT.fullmatch(entry.key)) is not None:
+            listings.setdefault(match["folder"], []).append(entry)
+    chains = map_ahead(lambda folder: _read_chain(store, folder, listings[folder]), listings, PARALLEL_REQUESTS)
     return tuple(sorted((chain for chain in chains if chain.change_sets or chain.idle), key=lambda chain: chain.start))
 
 
-def _parse_change_set(entry: Entry, match: re.Match[str]) -> ChangeSet | None:
-    try:
-        time = datetime.fromisoformat(match["time"])
-    except ValueError:  # an impossible date
-        return None
+def _read_chain(store: Store, folder: str, listing: list[Entry]) -> Chain:
+    change_sets = []
+    pauses = []
+    idle = None
+    for entry in listing:
+        match = _OBJECT.fullmatch(entry.key)
+        assert match is not None
+        if match["sequence"] is None:
+            idle = _read_idle_record(store, folder)
+            continue
+        try:
+            time = datetime.fromisoformat(match["time"])
+        except ValueError:  # an impossible date
+            continue
+        if match["rows"] is None:
+            pauses.append(IdleRecord(int(match["sequence"]), time))
+        else:
+            change_sets.append(_parse_change_set(entry, match, time))
+    return Chain(folder, tuple(change_sets), idle, tuple(pauses), page_damage.read_damage(store, folder))
+
+
+def _parse_change_set(entry: Entry, match: re.Match[str], time: datetime) -> ChangeSet:
     return ChangeSet(
         key=entry.key,
         sequence=int(match["sequence"]),
@@ -125,3 +143,5 @@ def delete_chains(store: Store, backup_id: str) -> None:
     """Delete from the end, so that an interruption leaves shorter chains rather than broken ones."""
     keys = [entry.key for entry in store.list(f"{FOLDER}/{backup_id}") if is_chain_key(entry.key)]
     delete_all(store, reversed(keys))
+    if keys:
+        page_damage.delete_records(store, f"{FOLDER}/{backup_id}")

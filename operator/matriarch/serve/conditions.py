@@ -149,6 +149,13 @@ def key_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: d
         yield Condition(ConditionType.BACKUP_KEYS_PRESENT, "False", "EarlierKeyMissing", message)
 
 
+def lost_change_conditions(stores: Sequence[StoreContents]) -> Iterator[Condition]:
+    """A new chain protects the later writes, but does not bring back the states of the broken one."""
+    if losses := [loss for contents in stores for loss in contents.lost_changes]:
+        others = f" The same applies to {counted(len(losses) - 1, 'other chain')}." if losses[1:] else ""
+        yield Condition(ConditionType.STORE_INTACT, "False", "ChangesLost", f"{losses[0]}{others}")
+
+
 def offsite_conditions(stores: Sequence[StoreSpec]) -> Iterator[Condition]:
     if stores and all(store.local is not None for store in stores):
         message = "The backups would be lost with this machine, unless their directory is a network mount."

@@ -74,6 +74,7 @@ class HealthReader:
         found += conditions.key_conditions(contents, policy, now)
         found += conditions.drill_conditions(drill)
         found += conditions.migration_conditions(migrations)
+        found += conditions.lost_change_conditions(contents)
         found += conditions.maintenance_conditions(outcomes.load_result(url, "maintenance", RunReport))
 
         until = conditions.backed_up_until(contents, now)

@@ -5,7 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.common.errors import MatriarchError
-from matriarch.decide.sqlite.pages import Base, Chain, ChangeSet, IdleRecord, choose_state
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.decide.sqlite.pages import Base, Chain, ChangeSet, Damage, IdleRecord, choose_state, damage_after_check
 from matriarch.decide.sqlite.scan_pace import ScanCost, seconds_between_scans
 
 START = datetime(2026, 3, 1, tzinfo=UTC)
@@ -15,14 +16,20 @@ def at(second):
     return None if second is None else START + timedelta(seconds=second)
 
 
-def chain(*seconds, idle=None):
-    """None stands for a missing change set."""
+def chain(*seconds, idle=None, damaged=None, pauses=()):
+    """None stands for a missing change set. `damaged` is a sequence, and a pause is a sequence and a second."""
     change_sets = [
         ChangeSet(key="", sequence=number, time=at(second), rows=0, bookkeeping_rows=0, stored_size=0)
         for number, second in enumerate(seconds, 1)
         if second is not None
     ]
-    return Chain("chain", tuple(change_sets), IdleRecord(len(seconds), at(idle)) if idle else None)
+    return Chain(
+        "chain",
+        tuple(change_sets),
+        IdleRecord(len(seconds), at(idle)) if idle else None,
+        tuple(IdleRecord(sequence, at(second)) for sequence, second in pauses),
+        Damage(damaged) if damaged else None,
+    )
 
 
 def base(started, *chains, store="a"):
@@ -50,6 +57,15 @@ def base(started, *chains, store="a"):
         ([base(0, chain(10, None, 30), chain(40))], None, 40),
         ([base(0, chain(10, 20), chain(None, 50))], 15, 10),
         ([base(0, chain(10, 20), chain(None, 50))], 45, "ObjectMissing"),
+        ([base(0, chain(10, 20, 30, damaged=2))], None, "ObjectCorrupt"),
+        ([base(0, chain(10, 20, 30, damaged=2))], 25, "ObjectCorrupt"),
+        ([base(0, chain(10, 20, 30, damaged=2))], 15, 10),
+        ([base(0, chain(10, 20, 30, damaged=2))], 30, 30),  # An exact time tries again.
+        ([base(0, chain(10, damaged=1))], None, "ObjectCorrupt"),
+        ([base(0, chain(10, 20, 30, damaged=2), chain(40))], None, 40),
+        ([base(0, chain(10, 20, 30, damaged=2), chain(40))], 35, "ObjectCorrupt"),
+        ([base(0, chain(10, 30, damaged=2)), base(1, chain(29, idle=90), store="b")], None, 29),
+        ([base(0, chain(10, 30, damaged=2)), base(1, chain(20), store="b")], None, "ObjectCorrupt"),
         ([base(0, chain(10, 40), chain(20, 30))], 35, "BackupAmbiguous"),
         ([base(0, chain(10, idle=40), chain(20, 50))], None, "BackupAmbiguous"),
         ([base(0, chain(10, idle=40), chain(20, 50))], 50, 50),
@@ -77,6 +93,37 @@ def test_lost_change_sets_never_change_the_result_silently(is_kept, target):
         assert not all(is_kept)
     else:
         assert (state.time, state.is_intact) == (complete.time, True)
+
+
+@given(st.none() | st.integers(1, 6), st.sets(st.integers(1, 6)), st.integers(10, 95))
+def test_listed_periods_are_the_times_that_restore_without_a_warning(damaged, paused, target):
+    pauses = [(sequence, 10 * sequence + 3) for sequence in sorted(paused)]
+    stored = chain(10, 20, 30, 40, 50, 60, idle=90, damaged=damaged, pauses=pauses)
+    is_listed = any(period.start <= at(target) <= period.end for period in stored.periods)
+    try:
+        state = choose_state([base(0, stored)], at(target))
+        is_exact = state.is_intact and at(target) <= state.watched_until
+    except MatriarchError:
+        is_exact = False
+    # The list ends at the last intact change set, although that state lasted until the next scan.
+    is_before_damage = damaged is not None and 10 * damaged - 10 < target < 10 * damaged
+    assert is_listed == is_exact or (is_exact and is_before_damage)
+
+
+@pytest.mark.parametrize(
+    ("known", "depth", "passed", "has_failed", "expected"),
+    [
+        (None, Depth.READ, 2, True, Damage(3)),
+        (Damage(3), Depth.READ, 2, False, Damage(3)),
+        (Damage(3), Depth.READ, 3, False, None),
+        (Damage(3), Depth.READ, 4, True, Damage(5)),
+        (Damage(3), Depth.READ, 0, True, Damage(1)),
+        (Damage(3, Depth.RESTORE), Depth.READ, 4, True, Damage(3, Depth.RESTORE)),
+        (Damage(3, Depth.RESTORE), Depth.RESTORE, 4, False, None),
+    ],
+)
+def test_only_a_check_that_gets_past_the_damage_clears_it(known, depth, passed, has_failed, expected):
+    assert damage_after_check(known, depth, passed, has_failed=has_failed) == expected
 
 
 @pytest.mark.parametrize(("cpu", "blocked", "scanners", "expected"), [(2, 0, 1, 40), (2, 0, 2, 80), (0.5, 0.6, 1, 60)])

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import bisect
 import contextlib
 import fcntl
 import os
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import IO
 
@@ -25,10 +26,10 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import keeping_reserve
 from matriarch.decide.backup.failed_checks import Depth
-from matriarch.decide.sqlite.pages import format_time
+from matriarch.decide.sqlite.pages import describe_fallback, format_time
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
-from matriarch.repository import failed_checks, manifest_reader
+from matriarch.repository import failed_checks, manifest_reader, page_damage
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest, object_context
@@ -172,7 +173,7 @@ def _fill(
     if state is not None and state.change_sets:
         apply_changes(state, opened, file, tracker, stop)
         tracker.step("Comparing")
-        return _check_state(state, path, stop)
+        return _check_state(state, opened, path, file, stop)
     tracker.step("Comparing")
     with (
         failed_checks.recording(store, opened.manifest, Depth.RESTORE),
@@ -190,13 +191,52 @@ def _fill(
     return opened.body.tables, opened.body.rows
 
 
-def _check_state(state: StoredState, path: Path, stop: StopFlag) -> tuple[int, int]:
-    """A fault is not recorded against the base: a scan copies a database faithfully, even after it was damaged."""
+def _check_state(
+    state: StoredState, base: OpenedManifest, path: Path, file: IO[bytes], stop: StopFlag
+) -> tuple[int, int]:
+    """Check the state in `file`. Release 0.7 stored states without a check, so an earlier one may still be intact."""
+    chain = state.state.chain
+    assert chain is not None
+    try:
+        counts = _check_pages(state, path, stop)
+    except Corrupt as error:
+        if error.reason != Reason.DATABASE_CORRUPT:
+            raise
+        intact = _count_intact_states(state, base, path, file, stop)
+        if len(state.change_sets) == len(chain.change_sets):  # Otherwise a later state may be of a repaired database.
+            page_damage.record_check(state.store, chain, Depth.RESTORE, intact, has_failed=True)
+        cause = str(error).removesuffix(" Restore an earlier backup.")
+        raise Corrupt(f"{cause} {describe_fallback(state.reachable_before(intact))}", reason=error.reason) from error
+    page_damage.record_check(state.store, chain, Depth.RESTORE, len(state.change_sets), has_failed=False)
+    return counts
+
+
+def _check_pages(state: StoredState, path: Path, stop: StopFlag) -> tuple[int, int]:
     what = f"The state of {format_time(state.time)}"
     with database.translate_errors(what), contextlib.closing(database.open_copy(path, stop)) as connection:
         connection.drop_modules(None)
         require_intact(connection, what, quick=True)
         return count_restored(connection, state)
+
+
+def _count_intact_states(
+    damaged: StoredState, base: OpenedManifest, path: Path, file: IO[bytes], stop: StopFlag
+) -> int:
+    """Find by bisection how many change sets precede the damage. This overwrites `file`."""
+
+    def is_damaged(length: int) -> bool:
+        state = replace(damaged, state=replace(damaged.state, length=length))
+        file.seek(0)
+        file.truncate()
+        download(state.store, base, file, ProgressTracker(), stop)
+        apply_changes(state, base, file, ProgressTracker(), stop)
+        try:
+            _check_pages(state, path, stop)
+        except Corrupt:
+            return True
+        return False
+
+    return bisect.bisect_left(range(1, len(damaged.change_sets)), x=True, key=is_damaged)
 
 
 def check_target(path: Path, task: RestoreTask) -> None:

@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from functools import cached_property
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.failed_checks import Depth
 
+_LATE_SCAN = timedelta(minutes=1)  # A scan may wait for an upload, a lock or a retry.
 _END_OF_TIME = datetime.max.replace(tzinfo=UTC)
 
 
@@ -42,26 +44,76 @@ class IdleRecord:
     until: datetime
 
 
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """A check could not get past the change set `sequence`.
+
+    At the depth READ, its bytes were wrong or missing. At RESTORE, it is a faithful copy of a damaged database.
+    """
+
+    sequence: int
+    depth: Depth = Depth.READ
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """Every time from `start` to `end` can be restored."""
+
+    start: datetime
+    end: datetime
+    change_sets: int
+
+
 @dataclass(frozen=True)
 class Chain:
     folder: str
     change_sets: tuple[ChangeSet, ...]  # in order; some may be missing
     idle: IdleRecord | None = None
+    pauses: tuple[IdleRecord, ...] = ()  # From each of these until the next change set, nothing watched the database.
+    damage: Damage | None = None
 
     @cached_property
-    def intact(self) -> tuple[ChangeSet, ...]:
-        """The change sets before the first gap."""
+    def before_gap(self) -> tuple[ChangeSet, ...]:
+        """The change sets before the first missing one."""
         for position, change_set in enumerate(self.change_sets):
             if change_set.sequence != position + 1:
                 return self.change_sets[:position]
         return self.change_sets
 
+    @cached_property
+    def intact(self) -> tuple[ChangeSet, ...]:
+        """The change sets before the first one that is missing, or known to be damaged."""
+        return self.before_gap[: self.damage.sequence - 1] if self.damage else self.before_gap
+
     @property
-    def missing(self) -> str | None:
-        """The start of the key of the first change set that is known to be missing."""
+    def is_damaged(self) -> bool:
+        """Whether it ends at a change set that is still stored."""
+        return len(self.intact) < len(self.before_gap)
+
+    @property
+    def bad_key(self) -> str | None:
+        """The key of the first damaged change set, or the start of the key of the first missing one."""
+        sequence = len(self.intact) + 1
+        if self.is_damaged:
+            return self.change_sets[sequence - 1].key
         has_gap = len(self.intact) < len(self.change_sets)
-        lacks_end = self.idle is not None and self.idle.sequence > len(self.intact)
-        return f"{self.folder}/{len(self.intact) + 1:010d}" if has_gap or lacks_end else None
+        lacks_end = any(record is not None and record.sequence >= sequence for record in (self.idle, self.damage))
+        return f"{self.folder}/{sequence:010d}" if has_gap or lacks_end else None
+
+    @property
+    def fault(self) -> str:
+        """A sentence about `bad_key`, or the empty string."""
+        if self.bad_key is None:
+            return ""
+        if self.fault_reason == Reason.DATABASE_CORRUPT:
+            return f"The change set {self.bad_key} has damaged database pages."
+        return f"The change set {self.bad_key} is {'damaged' if self.is_damaged else 'missing'}."
+
+    @property
+    def fault_reason(self) -> Reason:
+        if self.damage is None or not self.is_damaged:
+            return Reason.OBJECT_MISSING
+        return Reason.OBJECT_CORRUPT if self.damage.depth is Depth.READ else Reason.DATABASE_CORRUPT
 
     @property
     def start(self) -> datetime:
@@ -79,7 +131,21 @@ class Chain:
     def restorable_until(self) -> datetime | None:
         if not self.intact:
             return None
-        return self.end if self.missing is None else self.intact[-1].time
+        return self.end if self.bad_key is None else self.intact[-1].time
+
+    @property
+    def periods(self) -> tuple[Period, ...]:
+        """The times that can be restored, oldest first."""
+        if (until := self.restorable_until) is None:
+            return ()
+        periods = []
+        first = 0
+        for pause in self.pauses:
+            if first < pause.sequence < len(self.intact):
+                periods.append(Period(self.intact[first].time, pause.until, pause.sequence - first))
+                first = pause.sequence
+        periods.append(Period(self.intact[first].time, until, len(self.intact) - first))
+        return tuple(periods)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -114,39 +180,61 @@ class State:
         return self.chain is None or self.length <= len(self.chain.intact)
 
     @property
+    def is_stored(self) -> bool:
+        """Whether all its change sets exist, although one may be damaged."""
+        return self.chain is None or self.length <= len(self.chain.before_gap)
+
+    @property
     def watched_until(self) -> datetime:
-        """Up to this time, its writer is known to have stored no later state."""
+        """Up to this time, its writer watched the database and stored no later state."""
         if self.chain is None:
             return self.time
-        if self.length < len(self.chain.intact):
-            return self.chain.intact[self.length].time
-        return self.chain.restorable_until or self.time
+        for pause in self.chain.pauses:
+            if pause.sequence == self.length < len(self.chain.change_sets):
+                return pause.until
+        if self.length < len(self.chain.before_gap):
+            return self.chain.before_gap[self.length].time
+        return max(self.time, self.chain.restorable_until or self.time)
+
+
+def was_paused(last_seen: datetime, scanned: datetime, interval: timedelta) -> bool:
+    """Return whether a scan came so late that the previous state cannot stand for the time in between."""
+    return scanned - last_seen > interval + _LATE_SCAN
+
+
+def damage_after_check(known: Damage | None, depth: Depth, passed: int, *, has_failed: bool) -> Damage | None:
+    """Return the first known damage of a chain, after a check has passed that many change sets."""
+    if known is not None and known.sequence <= passed and depth.includes(known.depth):
+        known = None
+    if has_failed and (known is None or known.sequence > passed + 1):
+        return Damage(passed + 1, depth)
+    return known
 
 
 def choose_state(bases: Sequence[Base], target: datetime | None) -> State:
     """Return the last state at or before `target`, or the newest one for None.
 
-    An earlier state never silently replaces one that cannot be restored. A state's exact time always selects it.
-    Raises Refused (TargetTooEarly, BackupAmbiguous) and Corrupt (ObjectMissing).
+    An earlier state never silently replaces one that cannot be restored. A state's exact time always selects it,
+    even despite a record of damage, because that is not authenticated and the restore checks every byte again.
+    Raises Refused (TargetTooEarly, BackupAmbiguous) and Corrupt.
     """
     limit = target or _END_OF_TIME
-    state = max(_last_states(bases, limit), key=lambda state: (state.time, state.is_intact), default=None)
-    if state is None:
+    candidates = sorted(_last_states(bases, limit), key=lambda state: (state.time, state.is_intact), reverse=True)
+    if not candidates:
         raise Refused(
             f"The store has no backup of this database that was complete by {format_time(limit)}. Choose a later "
             "time; `matriarch backups` lists the backups.",
             reason=Reason.TARGET_TOO_EARLY,
         )
-    if state.time == target and state.is_intact:
-        return state
+    if candidates[0].time == target and candidates[0].is_stored:
+        return candidates[0]
+    # Another store's chain may cover the same time.
+    state = next((state for state in candidates if state.is_intact), candidates[0])
     for base in bases:
         for chain in base.chains:
             if _lacks_needed_change_set(base, chain, state, limit):
-                raise Corrupt(
-                    f"The change set {chain.missing} is missing from {base.store}. "
-                    f"{describe_fallback(last_reachable(bases, limit))}",
-                    reason=Reason.OBJECT_MISSING,
-                )
+                fallback = describe_fallback(last_reachable(bases, limit))
+                raise Corrupt(f"{chain.fault.removesuffix('.')} in {base.store}. {fallback}", reason=chain.fault_reason)
     _require_one_writer(bases, state, limit)
     return state
 
@@ -182,15 +270,20 @@ def _last_state_of(base: Base, chain: Chain, limit: datetime) -> State | None:
 
 
 def _lacks_needed_change_set(base: Base, chain: Chain, state: State, limit: datetime) -> bool:
-    """Return whether the state builds on a missing change set of this chain, or that one may be the state to return."""
-    if chain.missing is None:
+    """Return whether this chain has lost the state, or a later one that may be the state to return."""
+    if chain.bad_key is None:
         return False
     if chain is state.chain and not state.is_intact:
         return True
+    unreachable = chain.change_sets[len(chain.intact) :]
+    lost = max((change_set.time for change_set in unreachable if change_set.time <= limit), default=state.time)
+    if lost > state.time and lost >= state.watched_until:
+        return True
+    if chain.is_damaged:
+        return False
     # The missing one is from between its neighbours.
     after = chain.intact[-1].time if chain.intact else base.finished
-    later = chain.change_sets[len(chain.intact) :]
-    before = later[0].time if later else chain.end
+    before = unreachable[0].time if unreachable else chain.end
     return max(after, state.watched_until) < min(before, limit)
 
 

@@ -55,6 +55,8 @@ class StoreContents:
     """The backups of other databases. They are only listed, and restored by name."""
     archived_until: datetime | None = None
     """The time up to which the WAL or the changed pages of a continuous backup can be restored."""
+    lost_changes: tuple[str, ...] = ()
+    """Describes the periods in the retention window that SQLite's damaged change sets have cost."""
 
     @property
     def manifests(self) -> list[Manifest]:
@@ -133,6 +135,7 @@ class _FolderReader:
         self._inspected: dict[str, StoredBackup] = {}
         self._inspection_key: object = None
         self._wal_gap = ""
+        self._lost_changes: tuple[str, ...] = ()
         self._archived: tuple[float, datetime | None] | None = None  # with the monotonic time of reading it
 
     def list_manifests(self) -> catalog.Catalog:
@@ -168,7 +171,8 @@ class _FolderReader:
         problems = [newest_problem, *manifest_errors, self._wal_gap]
         has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
         problem = next(filter(None, problems), None)
-        return StoreContents(backups, problem, has_key=has_key, foreign=foreign, archived_until=archived_until)
+        contents = StoreContents(backups, problem, has_key=has_key, foreign=foreign, archived_until=archived_until)
+        return replace(contents, lost_changes=self._lost_changes)
 
     def _archived_until(self, own: list[StoredBackup], listing: catalog.Catalog) -> datetime | None:
         is_sqlite = any(backup.manifest.body.sqlite for backup in own)
@@ -205,6 +209,8 @@ class _FolderReader:
         if inspected != earlier:
             archive = restorable_now(self._store, keys, backups)
             self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
+            own = [manifest for manifest in listing.manifests if manifest.body.id in own_ids]
+            self._lost_changes = sqlite_states.describe_losses(self._store, own, self._policy.retention_days)
         self._inspected = inspected
         self._inspection_key = cache_key
         return backups

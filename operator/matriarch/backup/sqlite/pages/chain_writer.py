@@ -17,8 +17,9 @@ from matriarch.backup.sqlite.pages.scan import Scan
 from matriarch.backup.sqlite.pages.states import is_good_base
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
-from matriarch.decide.sqlite.pages import IdleRecord
-from matriarch.repository import catalog, page_chains
+from matriarch.decide.backup.failed_checks import Depth
+from matriarch.decide.sqlite.pages import IdleRecord, was_paused
+from matriarch.repository import catalog, failed_checks, page_chains, page_damage
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
@@ -51,6 +52,7 @@ class PendingChangeSet:
     time: datetime
     scan: Scan
     pages: IO[bytes]
+    pause: IdleRecord | None  # if nothing watched the database for a while before the scan
 
 
 class ChainWriter:
@@ -64,10 +66,18 @@ class ChainWriter:
         self._folder = page_chains.new_chain_folder(base.body.id)
         self._previous = base.manifest.sha256
         self._time = datetime.fromisoformat(base.body.finished)
+        self._last_seen = self._time  # when the database last matched the newest change set
 
-    def prepare(self, scan: Scan, pages: IO[bytes]) -> PendingChangeSet | None:
-        """Return None if nothing has changed. The first change set is always stored: it shows that the chain began."""
+    def note_unchanged(self, time: datetime) -> None:
+        self._last_seen = max(self._last_seen, time)
+
+    def prepare(self, scan: Scan, pages: IO[bytes], interval: timedelta) -> PendingChangeSet | None:
+        """Return None if nothing has changed. The first change set is always stored: it shows that the chain began.
+
+        `interval` is the time that was planned between the previous scan and this one.
+        """
         if self.length and scan.hashes.digest() == self._previous:
+            self.note_unchanged(scan.began)
             return None
         time = max(scan.time, self._time + timedelta(milliseconds=1))  # The clock may have been set back.
         key = page_chains.change_set_key(
@@ -78,7 +88,8 @@ class ChainWriter:
             bookkeeping_rows=scan.bookkeeping_rows,
             encrypted=self.base.dek is not None,
         )
-        return PendingChangeSet(key, time, scan, pages)
+        is_late = self.length > 0 and was_paused(self._last_seen, time, interval)
+        return PendingChangeSet(key, time, scan, pages, IdleRecord(self.length, self._last_seen) if is_late else None)
 
     def append(self, store: Store, pending: PendingChangeSet, stop: StopFlag) -> None:
         """After a failure, call this again with the same change set: the store may have received it."""
@@ -90,16 +101,29 @@ class ChainWriter:
             page_size=scan.page_size,
             page_count=len(scan.hashes),
         )
+        if pending.pause is not None:  # It comes first, so that no reader takes the pause for idleness.
+            page_chains.write_pause(store, self._folder, pending.pause)
         with contextlib.suppress(ObjectExists):
             change_set.write(store, self.base, pending.key, head, pending.pages, stop)
         self.hashes = scan.hashes
         self.length += 1
         self._previous = head.digest
-        self._time = pending.time
+        self._time = self._last_seen = pending.time
 
     def record_idle(self, store: Store, until: datetime) -> None:
         page_chains.write_idle_record(store, self._folder, IdleRecord(self.length, until))
 
-    def is_listed_in_full(self, store: Store) -> bool:
-        listed = sum(len(chain.intact) for chain in page_chains.read_chains(store, self._folder))
-        return listed == self.length
+    def has_failed_check(self, store: Store) -> bool:
+        """Return whether something has met damage in the chain or its base. This lists nothing."""
+        if page_damage.read_damage(store, self._folder) is not None:
+            return True
+        return failed_checks.read_failure(store, self.base.manifest) is not None
+
+    def review(self, store: Store) -> bool:
+        """Return whether every change set is listed, and none is known to be damaged. A loss is recorded."""
+        chain = next(iter(page_chains.read_chains(store, self._folder)), None)
+        if chain is None:
+            return self.length == 0
+        if len(chain.before_gap) < self.length and not chain.is_damaged:
+            page_damage.record_check(store, chain, Depth.READ, len(chain.before_gap), has_failed=True)
+        return len(chain.intact) == self.length

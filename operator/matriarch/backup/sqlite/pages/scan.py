@@ -28,7 +28,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.scan_pace import ScanCost
 from matriarch.sql.sqlite import database
-from matriarch.sql.sqlite.integrity import check_length
+from matriarch.sql.sqlite.integrity import check_length, require_intact
 from matriarch.sql.sqlite.live_file import read_version
 from matriarch.sql.sqlite.read_only_vfs import UnsharedFile
 from matriarch.sql.sqlite.reading import Snapshot, read_snapshot
@@ -100,6 +100,10 @@ def scan(path: Path, known: PageHashes, changed: IO[bytes], stop: StopFlag) -> S
         sink = _Sink(known.copy(), page_size, changed, stop)
         _copy(source, sink)
         sink.finish(path)
+        if sink.hashes.digest() != known.digest():
+            # A restore makes the same check, so a state that fails it must not be stored and stated.
+            source.drop_modules(None)
+            require_intact(source, path, quick=True)
         return Scan(
             began=began,
             time=_next_millisecond(snapshot_time),

@@ -14,12 +14,13 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from matriarch.backup.continuous import ContinuousState, Failure
 from matriarch.backup.sqlite.pages.chain_writer import ChainWriter, PendingChangeSet, find_base
 from matriarch.backup.sqlite.pages.scan import FileStamp, scan
+from matriarch.backup.sqlite.pages.states import is_good_base
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.common.backoff import backoff
 from matriarch.common.cancellation import StopFlag
@@ -37,6 +38,7 @@ STORE_OUTAGE = 10.0  # seconds for which a request is retried before the round f
 RETRY_SECONDS = 5.0
 BASE_POLL_SECONDS = 1.0
 IDLE_RECORD_SECONDS = 60.0
+DAMAGE_POLL_SECONDS = 45.0  # so that every second round reads the records, at the default interval
 REVIEW_SECONDS = 300.0  # between two checks that the base and the chain are still in the store
 FINAL_ROUND_SECONDS = 10.0
 LONG_CHAIN = 25_000  # change sets: over a week at the default interval
@@ -80,7 +82,7 @@ class Shipper:
         self._manifest_keys: list[str] = []
         self._cost: ScanCost | None = None
         # These are by the monotonic clock.
-        self._next_scan = self._next_review = self._next_idle_record = -math.inf
+        self._next_scan = self._next_review = self._next_idle_record = self._next_damage_poll = -math.inf
 
     @property
     def has_chain(self) -> bool:
@@ -137,7 +139,7 @@ class Shipper:
 
     def ship(self) -> None:
         """Run one round. Raises MatriarchError."""
-        is_review = time.monotonic() >= self._next_review
+        is_review = time.monotonic() >= self._next_review or self._has_failed_check()
         if is_review or self._destination is None:
             self._reconnect()
         assert self._destination is not None
@@ -155,10 +157,18 @@ class Shipper:
             return
         if not is_idle or not self._writer.length:
             now = self._store_changes(self._writer)
+        self._writer.note_unchanged(now)
         if time.monotonic() >= self._next_idle_record:
             self._writer.record_idle(store, now)
             self._next_idle_record = time.monotonic() + IDLE_RECORD_SECONDS
         self.state = ContinuousState(now)
+
+    def _has_failed_check(self) -> bool:
+        """Poll the records that `verify`, a drill or a restore leaves when it meets damage."""
+        if self._writer is None or self._destination is None or time.monotonic() < self._next_damage_poll:
+            return False
+        self._next_damage_poll = time.monotonic() + DAMAGE_POLL_SECONDS
+        return self._writer.has_failed_check(self._destination.store)
 
     def _reconnect(self) -> None:
         destination = self._connect()
@@ -169,21 +179,26 @@ class Shipper:
         self._destination = destination
 
     def _follow_newest_backup(self, destination: Destination, *, is_review: bool) -> None:
-        """Start a new chain if there is a better base, or if the present chain has lost an object."""
+        """Start a new chain if there is a better base, or if the present chain is broken."""
         store = destination.store
         if not is_review and self._list_manifests(store) == self._manifest_keys:
             return
         keys = self._list_manifests(store)  # before the search, so that a backup in between is noticed next time
         base = find_base(store, self._path, destination.key)
         writer = self._writer
+        if writer is not None and not (is_good_base(store, writer.base.manifest) and writer.review(store)):
+            # Its recovery point must not be stated while the base of the next chain is downloaded.
+            self.state = ContinuousState(failure=self.state.failure)
+            self.close()
         if base is None:
             self.close()
-        elif writer is None or writer.base.body.id != base.body.id or not writer.is_listed_in_full(store):
+        elif self._writer is None or self._writer.base.body.id != base.body.id:
             self.needs_base = False
             self._writer = ChainWriter(store, base, self._stop)
         self.needs_base = self._writer is None or self._writer.length >= LONG_CHAIN
         self._manifest_keys = [key for key in keys if key > self._listing_start()]
         self._next_review = time.monotonic() + REVIEW_SECONDS
+        self._next_damage_poll = time.monotonic() + DAMAGE_POLL_SECONDS
 
     def _list_manifests(self, store: Store) -> list[str]:
         return [entry.key for entry in store.list("manifests", after=self._listing_start())]
@@ -195,6 +210,7 @@ class Shipper:
     def _store_changes(self, writer: ChainWriter) -> datetime:
         """Return the time before which every commit is now in the store."""
         self._stored_stamp = None
+        interval = timedelta(seconds=self.effective_interval)
         with contextlib.ExitStack() as cleanup:
             spool = cleanup.enter_context(tempfile.SpooledTemporaryFile(_IN_MEMORY_BYTES))
             pages = keeping_reserve(spool, Path(tempfile.gettempdir()))
@@ -212,7 +228,7 @@ class Shipper:
                     raise
             self._cost = result.cost
             self._next_scan = start + seconds_between_scans(result.cost, self._scanners)
-            if (pending := writer.prepare(result, pages)) is not None:
+            if (pending := writer.prepare(result, pages, interval)) is not None:
                 self._pending = pending
                 cleanup.pop_all()  # The pages must outlive a failed upload.
         if self._pending is not None:

@@ -14,7 +14,7 @@ from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.emptied import RowCount, find_current_emptying
 from matriarch.decide.sqlite.pages import Base, ChangeSet, State, choose_state, format_time, last_reachable
-from matriarch.repository import catalog, failed_checks, names, page_chains
+from matriarch.repository import catalog, failed_checks, names, page_chains, page_damage
 from matriarch.repository.history import Located
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import MAX_CLOCK_ERROR
@@ -76,13 +76,42 @@ def stream_end(store: Store, newest_first: Iterable[Manifest]) -> StreamEnd | No
     """
     if not page_chains.has_chains(store):
         return None
+    broken: tuple[datetime, str] | None = None  # the end of the newest chain whose base is bad, and that fault
     for manifest in islice(newest_first, NEIGHBORS):
-        chains = page_chains.read_base(store, manifest).chains
-        times = [until for chain in chains if (until := chain.restorable_until) is not None]
-        if times and is_good_base(store, manifest):
-            missing = max(chains, key=lambda chain: chain.end).missing
-            return StreamEnd(max(times), f"The change set {missing} is missing." if missing else "")
+        base = page_chains.read_base(store, manifest)
+        if not base.chains and broken is None:
+            continue
+        newest = max(base.chains, key=lambda chain: chain.end, default=None)
+        if not is_good_base(store, manifest):
+            if newest is not None and broken is None:
+                broken = newest.end, describe_bad_base(manifest)
+            continue
+        until = max([base.started, *filter(None, (chain.restorable_until for chain in base.chains))])
+        if broken is not None and broken[0] > (newest.end if newest else until):
+            return StreamEnd(until, broken[1])
+        return StreamEnd(until, newest.fault if newest else "")
     return None
+
+
+def describe_bad_base(manifest: Manifest) -> str:
+    return f"The change sets after {manifest.body.name} cannot be restored, because that backup is damaged."
+
+
+def describe_losses(store: Store, manifests: Iterable[Manifest], days: int) -> tuple[str, ...]:
+    """Describe each period in the last `days` that a recorded fault has cut from the chains of these backups."""
+    own = {f"{page_chains.FOLDER}/{manifest.body.id}" for manifest in manifests if manifest.body.sqlite}
+    if not own:
+        return ()
+    since = datetime.now(UTC) - timedelta(days=days)
+    losses = []
+    for folder in page_damage.checked_folders(store, page_chains.FOLDER):
+        if folder.rpartition("/")[0] not in own or page_damage.read_damage(store, folder) is None:
+            continue
+        for chain in page_chains.read_chains(store, folder):
+            if chain.end >= since:
+                start = format_time(chain.restorable_until or chain.start)
+                losses.append(f"{chain.fault} The states after {start} in its chain cannot be restored.")
+    return tuple(losses)
 
 
 def restorable_until(store: Store, newest_first: Iterable[Manifest]) -> datetime | None:

@@ -10,40 +10,70 @@ from matriarch.cli import terminal
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common import console
 from matriarch.common.errors import Refused
-from matriarch.decide.sqlite.pages import Chain, format_time
-from matriarch.local.sqlite_chains import list_chains
+from matriarch.decide.sqlite.pages import Chain, Period, format_time
+from matriarch.local.sqlite_chains import ListedChain, list_chains
 from matriarch.repository.stores.base import Store
 
 
 def show_chains(access: StoreAccess, store: Store, *, as_json: bool) -> None:
-    """Print the times that can be restored, from the listing alone. Exit with 1 if a change set is missing."""
+    """Print the times that can be restored, from the listing alone. Exit with 1 if a chain in `store` is broken."""
+
+    def read_others() -> dict[str, list[ListedChain]]:
+        """The chains of a lost machine can still be restored."""
+        others = (folder for folder in access.open_generations() if folder.address != store.address)
+        return {folder.address: chains for folder in others if (chains := list_chains(folder))}
+
     chains = access.call(lambda: list_chains(store), "listing the changes")
-    if not chains:
+    others = access.call(read_others, "listing the changes")
+    if not chains and not others:
         raise Refused(
             "--recovery shows the changes that `matriarch serve --continuous` stores, and this store has none. "
             "`matriarch backups` lists the SQLite backups.",
             reason="Usage",
         )
-    documents = [chain_json(backup, each, each.restorable_until) for backup, each in chains]
-    missing = [each.missing for _, each in chains if each.missing]
     if as_json:
-        terminal.show_json({"chains": documents, "gaps": missing})
+        document = _generation_json(chains)
+        if others:
+            document["otherGenerations"] = [{"folder": name, **_generation_json(each)} for name, each in others.items()]
+        terminal.show_json(document)
     else:
-        print_chains(documents)
-        for key in missing:
-            console.note(f"gap: the change set {key} is missing")
-    if missing:
+        _print_generation(chains)
+        for address, each in others.items():
+            terminal.show(console.printable(f"In the other generation {address}:"))
+            _print_generation(each)
+    if any(listed.fault for listed in chains):
         raise SystemExit(terminal.Exit.DEGRADED)
 
 
-def chain_json(backup: str, chain: Chain, until: datetime | None) -> dict[str, Any]:
-    return {
-        "backup": backup,
-        "folder": chain.folder,
-        "changeSets": len(chain.change_sets),
-        "from": format_time(chain.start),
-        "to": format_time(until) if until else None,
-    }
+def _generation_json(chains: Sequence[ListedChain]) -> dict[str, Any]:
+    rows = [row for listed in chains for row in chain_json(listed.backup, listed.chain, listed.periods)]
+    gaps = dict.fromkeys(listed.bad_key for listed in chains if listed.bad_key)
+    return {"chains": rows, "gaps": list(gaps)}
+
+
+def _print_generation(chains: Sequence[ListedChain]) -> None:
+    print_chains(_generation_json(chains)["chains"])
+    for fault in dict.fromkeys(listed.fault for listed in chains if listed.fault):
+        console.note(f"gap: {fault}")
+
+
+def chain_json(backup: str, chain: Chain, periods: Sequence[Period]) -> list[dict[str, Any]]:
+    """Return a row for each period. The last row also counts the change sets that cannot be restored."""
+
+    def row(count: int, start: datetime, end: datetime | None) -> dict[str, Any]:
+        return {
+            "backup": backup,
+            "folder": chain.folder,
+            "changeSets": count,
+            "from": format_time(start),
+            "to": format_time(end) if end else None,
+        }
+
+    if not periods:
+        return [row(len(chain.change_sets), chain.start, None)]
+    rows = [row(period.change_sets, period.start, period.end) for period in periods]
+    rows[-1]["changeSets"] += len(chain.change_sets) - len(chain.intact)
+    return rows
 
 
 def print_chains(chains: Sequence[dict[str, Any]]) -> None:

@@ -70,7 +70,7 @@ def print_report(verification: StoreVerification, *, named: bool) -> None:
         show(f"{len(intact)} of {total} backups are intact: verified every byte of them, {read}.")
     if verification.chains:
         print_chains(_chains_json(verification))
-        verified = sum(result.verified for result in verification.chains)
+        verified = sum(len(result.chain.intact) for result in verification.chains)
         listed = sum(len(result.chain.change_sets) for result in verification.chains)
         show(f"{verified} of {listed} change sets can be restored: verified every byte of them.")
     if verification.wal.files:
@@ -123,15 +123,15 @@ def _damaged(verification: StoreVerification) -> list[tuple[str, str, str]]:
         name = _wal_name(key)
         objects.append((key, _sentence(reason), describe_loss(name, verification.restorable)))
     for result in verification.chains:
-        if result.bad_key is not None and result.fault is not None:
-            until = result.restorable_until
+        if result.chain.bad_key is not None and result.fault is not None:
+            until = result.chain.restorable_until
             impact = f"its chain can be restored only up to {format_time(until)}" if until else "its chain is lost"
-            objects.append((result.bad_key, result.fault, f"{impact}; take a backup to start a new one"))
+            objects.append((result.chain.bad_key, result.fault, f"{impact}; a running `serve` starts a new one"))
     return objects
 
 
 def _chains_json(verification: StoreVerification) -> list[dict[str, Any]]:
-    return [chain_json(result.backup, result.chain, result.restorable_until) for result in verification.chains]
+    return [row for each in verification.chains for row in chain_json(each.backup, each.chain, each.chain.periods)]
 
 
 def _wal_name(key: str) -> WalName:
