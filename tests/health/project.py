@@ -10,6 +10,7 @@ from pathlib import Path
 
 from typer.testing import CliRunner
 
+from dev.clients.kubectl import wait
 from dev.host import PROJECT
 from matriarch.cli.main import build_app
 from tests.compat.release import Checkout
@@ -84,13 +85,31 @@ class Project:
         run("restore", "--to", other.url("shop"), *options)
         return other.sql("SELECT count(*) FROM note", database="shop")[0][0]
 
+    def rows_restored_by_rest(self, server, backup):
+        """REST makes a copy of a SQLite file, and replaces a PostgreSQL database."""
+        request = {"action": "restore", "backupId": backup}
+        if self.server is None:
+            server.finish(request | {"target": "rest"}, Prefer="respond-async")
+            return query(Path("rest.db"), "SELECT count(*) FROM note")[0]
+        server.finish(request, Prefer="respond-async")
+        return self.sql("SELECT count(*) FROM note")[0][0]
+
+    def store_continuously(self):
+        """Let `serve` store one more write, which no backup has. It stores the last commits when it stops."""
+        with self.serving("--continuous") as server:
+            if self.server:
+                server.await_event("BaseBackupComplete")
+            else:
+                wait("the first change set", lambda: any(in_home("backups").glob("pages/*/*/*")), timeout=120)
+            self.write()
+
     def rows_before(self, moment):
         return ROWS_PER_WRITE * sum(written < moment for written in self.written)
 
-    def serving(self):
+    def serving(self, *options):
         """Run `matriarch serve` in the project."""
         environment = os.environ | {"PYTHONPATH": str(PROJECT / "operator"), "XDG_STATE_HOME": str(Path.cwd())}
-        return Serve(Checkout().command("serve"), Path.cwd(), environment)
+        return Serve(Checkout().command("serve", *options), Path.cwd(), environment)
 
     @contextlib.contextmanager
     def surfaces(self):

@@ -18,7 +18,7 @@ import pytest
 
 from matriarch.backup.sqlite import backup as sqlite_backup
 from matriarch.repository import completion
-from tests.health.project import Project, run_any
+from tests.health.project import ROWS_PER_WRITE, Project, run_any
 from tests.health.surfaces import Expected, faulty, problems_of, sound
 from tests.unit.cli.project.support import KEY, in_home, run
 
@@ -41,6 +41,8 @@ class State:
     expected: Expected
     restores_first_backup: bool = False
     """The newest one is bad, and a restore never substitutes another."""
+    is_restored_by_rest: bool = True
+    """REST restores PostgreSQL only in place, which needs a running server, and the right to replace every table."""
 
 
 def backed_up_and_written_to(project):
@@ -220,7 +222,33 @@ def disk_is_not_mounted(project):
     run_any("backup")
 
 
+def stored_continuously(project):
+    project.init()
+    project.store_continuously()
+
+
+def backed_up_after_continuous_backups_ended(project):
+    stored_continuously(project)
+    project.back_up_more_rows()
+
+
+def physical_backup_is_newest(project):
+    project.init()
+    project.write()
+    run("backup", "--method", "physical")
+
+
+def rolled_back(project):
+    stored_continuously(project)
+    run("restore", "--backup", project.first_backup["id"], "--yes")
+    del project.written[1:]
+
+
 STATES = [
+    State(stored_continuously, BOTH, sound()),
+    State(backed_up_after_continuous_backups_ended, BOTH, sound()),
+    State(physical_backup_is_newest, POSTGRESQL, sound()),
+    State(rolled_back, BOTH, sound()),
     State(backed_up_and_written_to, BOTH, sound()),
     State(drilled, BOTH, sound(is_proved=True)),
     State(in_a_folder_and_a_bucket, POSTGRESQL, sound()),
@@ -242,7 +270,12 @@ STATES = [
     ),
     State(database_emptied, SQLITE, faulty("BackupHealthy/DatabaseEmptied"), restores_first_backup=True),
     State(backup_from_cron_failed, BOTH, faulty("BackupHealthy/LastBackupFailed")),
-    State(server_stopped, POSTGRESQL, faulty("Available/SourceUnavailable", "BackupHealthy/SourceUnavailable")),
+    State(
+        server_stopped,
+        POSTGRESQL,
+        faulty("Available/SourceUnavailable", "BackupHealthy/SourceUnavailable"),
+        is_restored_by_rest=False,
+    ),
     State(file_damaged, SQLITE, faulty("Available/DatabaseCorrupt")),
     State(page_has_wrong_checksum, POSTGRESQL, faulty("DataIntact/ChecksumFailure")),
     State(applied_migration_changed, BOTH, faulty("MigrationsApplied/MigrationChanged", status_code=0)),
@@ -269,7 +302,12 @@ def test_all_surfaces_agree_and_a_restore_keeps_their_promise(state, engine, req
         options = ("--backup", project.first_backup["id"]) if state.restores_first_backup else ()
         promised = project.rows_before(recoverable_until)
         assert promised > 0 or not project.written
-        assert project.restored_rows(*options) >= promised
+        rows = project.restored_rows(*options)
+        assert rows >= promised
+        assert state.restores_first_backup or rows <= ROWS_PER_WRITE * len(project.written)
+        if state.is_restored_by_rest:
+            with project.serving("--allow-restore") as server:
+                assert project.rows_restored_by_rest(server, options[-1] if options else "latest") == rows
 
     # A notification follows a backup, which changes the state. So it is compared with `status` afterwards.
     project.set(f"BACKUP_NOTIFY_URL={webhook.url}")

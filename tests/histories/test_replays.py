@@ -15,19 +15,15 @@ SOUND = [
     "sqlite folder 7d: pause_serve",
     "sqlite folder 7d: damage corrupt changes 0 folder verify",
     "sqlite folder 7d: lose_database corrupt",
+    "sqlite folder 7d: stop_serve; restore command backup place",
+    "sqlite folder 7d: restore command latest table",
+    "postgresql folder 7d: restore rest latest place",
     "postgresql folder 2d: undo; restart_database crash",
     "postgresql folder 7d: days 8; expire policy",
 ]
 # Each has the law and the kind of its violation. A fix moves the history to SOUND.
 OPEN = [
-    (
-        "sqlite folder 7d: stop_serve; restore command backup place",
-        1,
-        "latest returns less than a restore in place promised",
-    ),
-    ("sqlite folder 7d: restore command latest table", 1, "for a table, latest returns less than status promised"),
     ("sqlite folder 7d: damage delete everything 0 folder wait", 5, "a loss is not reported"),
-    ("postgresql folder 7d: restore rest latest place", 2, "through REST, latest returns less than status promised"),
 ]
 
 

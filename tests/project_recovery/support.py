@@ -65,12 +65,17 @@ def serve_restore():
 
 
 async def _serve(operation):
+    await run_in_serve(operation)
+    assert operation.state == "Complete", operation.message
+    return operation
+
+
+async def run_in_serve(operation, backup="latest"):
     async with asyncio.timeout(300), local_backend(read_settings(ServeOptions()), samples=False) as backend:
         backups = backend.repository
         if operation.kind == "Backup":
             backups.start_backup(operation, {})
         else:
-            await backups.start_restore(operation, {"backupId": "latest"}, await backups.stored())
+            await backups.start_restore(operation, {"backupId": backup})
         await operation.ended.wait()
-    assert operation.state == "Complete", operation.message
     return operation

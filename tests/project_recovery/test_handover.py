@@ -65,11 +65,11 @@ def test_backups_continue_after_a_restore_onto_a_new_server(new_server):
 
     Path("new.key").write_text(KEY)
     run("keys", "rotate", "--store", str(in_home("backups")), "--new-key", "new.key")
-    for name, rows in ((older[1], 50), ("latest", 51)):
+    for name, rows in (("latest", 51), (older[1], 50)):
         run("restore", "--yes", "--backup", name, "--key-file", "new.key")
         assert count_items(new) == rows
     run("delete-backup", older[1], "--yes")
-    assert backup_names() == [newest, older[0]]
+    assert backup_names()[1:] == [newest, older[0]]  # after the backup that followed the rollback
 
 
 def test_staging_does_not_take_over_the_store_of_production(new_server):
@@ -205,7 +205,7 @@ def test_serve_restores_onto_a_new_server_and_continues(new_server):
             assert not (await backend.backup_health(Selection()))["healthy"]
             for name in ("first", "second"):
                 restore = Operation("Restore", name)
-                await completed(await backups.start_restore(restore, {"backupId": "latest"}, await backups.stored()))
+                await completed(await backups.start_restore(restore, {"backupId": "latest"}))
                 await completed(backups.start_backup(Operation("Backup", name, is_scheduled=True), {}))
             assert (await backend.backup_health(Selection()))["healthy"]
             assert (await backend.backups(Selection(), 10))["total"] == 3

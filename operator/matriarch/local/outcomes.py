@@ -18,6 +18,7 @@ T = TypeVar("T")
 
 _FAILED_BACKUP = "failed-backup"
 _DRILL = "drill"
+_ROLLBACK = "rollback"
 _USED_DIRECTORY = "store"
 
 
@@ -44,6 +45,16 @@ def record_failed_backup(url: str, stores: Sequence[str], message: str) -> None:
 
 def last_failed_backup(url: str) -> FailedBackup | None:
     return load_result(url, _FAILED_BACKUP, FailedBackup)
+
+
+def record_rollback(url: str) -> None:
+    # A backup's start has whole seconds, and the next one must count as later.
+    last_results.save(url, _ROLLBACK, datetime.now(UTC).replace(microsecond=0).isoformat())
+
+
+def last_rollback(url: str) -> datetime | None:
+    """Return when this machine last restored the database to an earlier state."""
+    return load_result(url, _ROLLBACK, datetime)
 
 
 def record_used_directory(path: str) -> None:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import logging
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import islice
 
-from matriarch.common.console import ago, warn
+from matriarch.common.console import ago
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
@@ -20,6 +21,8 @@ from matriarch.repository.history import History, Located
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.spec import StoreSpec
+
+log = logging.getLogger(__name__)
 
 RECENT_BACKUPS = 200  # after every backup: a week of hourly ones
 _LATER_WRITES = (
@@ -37,7 +40,7 @@ def describe_problem(emptying: Emptying | None, now: datetime) -> str | None:
     )
 
 
-def refuse_if_emptied(emptying: Emptying | None, option: str = "--backup") -> None:
+def refuse_if_emptied(emptying: Emptying | None, option: str) -> None:
     """Only the user knows whether the rows were lost or deleted."""
     if emptying is not None:
         raise Refused(f"{emptying.message} Choose one with {option}. {_LATER_WRITES}", reason=Reason.BACKUP_AMBIGUOUS)
@@ -53,18 +56,18 @@ def check_new_backup(
         own.learn(history)
         emptying = read_emptying(manifest, history, own.includes, keys, RECENT_BACKUPS)
     except MatriarchError as error:
-        warn(f"The backup was not compared with earlier ones. {error}")
+        log.warning("warning: The backup was not compared with earlier ones. %s", error)
         return None
     return describe_problem(emptying, datetime.now(UTC))
 
 
-def warn_if_shrunk(newest: Manifest, history: Iterable[Located], among: BackupFilter) -> None:
-    """The rows may have been deleted on purpose, so this only warns."""
+def describe_shrinking(newest: Manifest, history: Iterable[Located], among: BackupFilter) -> Iterator[str]:
+    """The rows may have been deleted on purpose, so this is only a warning."""
     if newest.body.kind != "logical":
         return
     recent = islice((manifest.body for store, manifest in history if among(store, manifest)), NEIGHBORS)
     if larger := next((body for body in recent if body.kind == "logical" and body.rows > 2 * newest.body.rows), None):
-        warn(
+        yield (
             f"The newest backup has only {counted(newest.body.rows, 'row')}, and one from {ago(larger.finished)} has "
             f"{counted(larger.rows, 'row')}. To restore that one, add --backup {larger.name}."
         )

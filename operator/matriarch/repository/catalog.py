@@ -21,6 +21,7 @@ from matriarch.common.reasons import Reason
 from matriarch.repository import names, page_chains
 from matriarch.repository.manifest import FullManifest, Manifest
 from matriarch.repository.manifest_body import MAX_CLOCK_ERROR
+from matriarch.repository.manifest_cache import download_manifest
 from matriarch.repository.manifest_index import NEIGHBORS, BrokenManifest, ManifestIndex, id_in_key, sequence_in_key
 from matriarch.repository.stores.base import ObjectExists, Store, delete_all
 
@@ -100,7 +101,7 @@ def load_full_manifest(store: Store, manifest: Manifest) -> FullManifest:
     """Load the full manifest for a catalog entry. Raises Unavailable if it was deleted or replaced since."""
     if isinstance(manifest, FullManifest):
         return manifest
-    raw = store.get(manifest.key)
+    raw = download_manifest(store, manifest.key)
     if raw is None or hashlib.sha256(raw).hexdigest() != manifest.sha256:
         change = "deleted" if raw is None else "replaced"
         raise Unavailable(

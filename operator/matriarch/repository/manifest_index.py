@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.workers import map_ahead
 from matriarch.repository.manifest import FullManifest, Manifest
+from matriarch.repository.manifest_cache import download_manifest
 from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
 
 NEIGHBORS = 8
@@ -73,7 +74,7 @@ class ManifestIndex:
     def download(self, key: str) -> Manifest | None:
         """Read one manifest without keeping it."""
         try:
-            if (raw := self._store.get(key)) is None:
+            if (raw := download_manifest(self._store, key)) is None:
                 return None
             manifest = FullManifest.parse(raw, where=key)
         except (Corrupt, Refused) as error:

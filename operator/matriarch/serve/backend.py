@@ -62,6 +62,7 @@ class LocalBackend:
         self._database = database
         self._source = source
         self._operations = self.repository.operations
+        self._starting_restore = asyncio.Lock()
         self._migrations = self._cached_read(self._read_migrations, STATE_MAX_AGE)
         self.health = HealthReader(
             settings,
@@ -219,11 +220,8 @@ class LocalBackend:
             return responses.backup(self.name, started)
         if not self._settings.allow_restore:
             raise Refused("Restores are off: restart `matriarch serve` with --allow-restore.", reason="RestoreDisabled")
-        self.repository.invalidate()  # `latest` must include a backup that another process just took
-        stored = await self.repository.stored()
-        started = self._earlier_operation(request) or await self.repository.start_restore(
-            operation, request.given, stored
-        )
+        async with self._starting_restore:  # A repeated request must find the operation of the first.
+            started = self._earlier_operation(request) or await self.repository.start_restore(operation, request.given)
         return responses.restore(self.name, started)
 
     async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation:

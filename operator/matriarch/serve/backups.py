@@ -9,43 +9,34 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import cache, partial
-from pathlib import Path
 from typing import Any
 
-from matriarch.backup.continuous import BASE_SCHEDULE
-from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.common.files import file_size
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
-from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.jobs.spec import BackupTask
 from matriarch.local import retention
 from matriarch.local.configuration import NO_KEY, Settings
 from matriarch.local.health.preconditions import check_next_backup
-from matriarch.local.health.store_reader import StoreContents, StoreReader
+from matriarch.local.health.store_reader import StoreReader
 from matriarch.local.notification import Assess, BackupReport, Notifier
 from matriarch.local.outcomes import record_failed_backup, record_used_directory
-from matriarch.local.ownership.backups import check_other_file, select_expirable
-from matriarch.local.ownership.folder import check_latest, folder_for_backup
-from matriarch.local.ownership.handover import hand_over
+from matriarch.local.ownership.backups import select_expirable
+from matriarch.local.ownership.folder import folder_for_backup
 from matriarch.local.ownership.stale_database import require_current_database
-from matriarch.local.shrinking import describe_problem, refuse_if_emptied
-from matriarch.local.sqlite_states import state_to_restore
+from matriarch.local.shrinking import describe_problem
 from matriarch.local.transfer import Transfer
-from matriarch.repository import generations, names
-from matriarch.repository.catalog import only_other_databases, without_wrong_dates
-from matriarch.repository.emptied import current_emptying
-from matriarch.repository.history import History, Located
+from matriarch.repository import names
 from matriarch.repository.inventory import StoredBackup
-from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 from matriarch.serve.database import Database, refuse_options
 from matriarch.serve.operations import Operation, Operations
+from matriarch.serve.restore import Restore
 from matriarch.settings.project import Project
 from matriarch.settings.stores import NO_STORE
 from matriarch.web.errors import Unauthorized
@@ -228,74 +219,34 @@ class Backups:
             messages.append(f"It was requested without a token, so it expires after {days}.")
         return " ".join(messages)
 
-    async def start_restore(
-        self, operation: Operation, options: Mapping[str, Any], stored: Sequence[tuple[StoreReader, StoredBackup]]
-    ) -> Operation:
+    async def start_restore(self, operation: Operation, options: Mapping[str, Any]) -> Operation:
         """Raises Refused if the options do not apply, the backup is unknown, or a requested operation is running."""
         refuse_options(options, ("backupId", "target"))
-        target = options.get("target")
-        operation.target = target
-        if target is not None:
-            self._database.check_copy(target)
-        else:
+        if not self.stores:
+            raise Refused(NO_STORE, reason="NoStore")
+        operation.target = options.get("target")
+        operation.requested_backup = options["backupId"]
+        if operation.target is None:
             self._require_current_database()
-        if options["backupId"] == "latest" and stored:
-            stored = _candidates_for_latest(stored)
-        by_name = {backup.manifest.name: (store, backup.manifest) for store, backup in stored}
-        candidates = [names.BackupCandidate(name, manifest.body.resource) for name, (_, manifest) in by_name.items()]
-        store, manifest = by_name[names.find(options["backupId"], candidates)]
-        operation.manifest = manifest
-        if options["backupId"] == "latest" and target is None and self._settings.is_project:
-            subject = self._settings.subject
-            if isinstance(subject, Path) and not file_size(subject):
-                operation.tracker.warnings += check_other_file(manifest, subject, store.open_folder(store.spec))
-        task = RestoreTask(
-            backup=manifest.body.name,
-            mode="in-place" if target is None else "new",
-            restore_id=f"serve-{names.new_id()}",
-            keep_old=True,
-            manifest_sha256=manifest.sha256,
-            allow_unencrypted=not self._settings.backups.encrypt,
-        )
-
-        async def work() -> str:
             url = self._settings.url
-            open_folder = cache(partial(open_store, stop=operation.stop))
-            if target is None and options["backupId"] == "latest":
-                operation.tracker.warnings += await check_latest(store.spec, open_folder, url, store.own.includes)
-                operation.tracker.warnings += _later_writes(await store.contents.get(), manifest)
-            folder = await in_thread(lambda: generations.locate(store.spec, open_folder, task.backup))
-            transfer = self._transfer(operation, open_folder(store.spec.below(folder or "")))
-            state = None
-            if manifest.body.sqlite is not None and options["backupId"] == "latest":
-                state = await in_thread(lambda: self._newest_state(store, (transfer.store, manifest)))
-            if state is None:
-                result = await self._database.restore(task, target, transfer, None)
-            else:
-                base = state.manifest
-                operation.manifest = base
-                transfer = self._transfer(operation, state.store)
-                later = replace(task, backup=base.body.name, manifest_sha256=base.sha256)
-                result = await self._database.restore(later, target, transfer, state)
-            if target is None and self._settings.is_project:
-                operation.tracker.warnings += await hand_over(Project.find(), self._settings.stores, url, manifest)
-            restored = (
-                f"Restored {state.description if state else result.backup_name} to {', '.join(result.databases)}."
-            )
-            notes = [f"The replaced database is kept as {name}." for name in result.kept]
-            notes += [f"The replaced rows are kept in the schema {name}." for name in result.kept_schemas]
-            return " ".join([restored, *notes, *operation.tracker.warnings])
+        else:
+            url = self._database.copy_url(operation.target)
+        if not self._gives_way(operation):
+            self.operations.require_idle()
+        restore = Restore(self._settings, operation, url)
+        try:
+            await restore.check()
+            if self._gives_way(operation):
+                await self.operations.cancel()
+            return self.operations.start(operation, restore.run)
+        except BaseException:
+            restore.abandon()
+            raise
 
-        if target is None and (running := self.operations.running) is not None and running.is_scheduled:
-            await self.operations.cancel()  # A recovery script cannot know the schedule, which retries later.
-        return self.operations.start(operation, work)
-
-    def _newest_state(self, store: StoreReader, newest: Located) -> StoredState | None:
-        """Return the state that a continuous backup of SQLite stored after the newest backup, in any store."""
-        history = [
-            located for located in History(self._settings.stores, store.open_folder) if store.own.includes(*located)
-        ]
-        return state_to_restore(newest, history, "backupId or `restore --target-time`")
+    def _gives_way(self, restore: Operation) -> bool:
+        """Return whether a scheduled backup is cancelled for it. A recovery script cannot know the schedule."""
+        running = self.operations.running
+        return restore.target is None and running is not None and running.is_scheduled
 
     def _transfer(self, operation: Operation, store: Store) -> Transfer:
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
@@ -325,28 +276,3 @@ def _schedule_of(operation: Operation) -> str | None:
     if operation.is_scheduled:
         return SCHEDULE
     return ANONYMOUS if operation.is_anonymous else None
-
-
-def _later_writes(contents: StoreContents, restored: Manifest) -> list[str]:
-    until = contents.archived_until
-    if restored.body.sqlite is not None:  # Its restore includes them.
-        return []
-    if until is None or until <= names.parse_timestamp(restored.body.started):
-        return []
-    command = f"matriarch restore --target-time {names.timestamp(until)}"
-    return [f"The WAL archive has later writes than this backup. To get them, run `{command}`."]
-
-
-def _candidates_for_latest(
-    stored: Sequence[tuple[StoreReader, StoredBackup]],
-) -> list[tuple[StoreReader, StoredBackup]]:
-    """Return the backups of this database. Raises Refused if their newest is not the obvious one to restore."""
-    own = [(store, backup) for store, backup in stored if backup.id in store.own_ids]
-    own = [pair for pair in own if pair[1].manifest.body.schedule != BASE_SCHEDULE] or own
-    if not own:
-        raise only_other_databases()
-    newest_store, _ = own[0]
-    newest_store.own.require_unambiguous()
-    refuse_if_emptied(current_emptying(backup.manifest for _, backup in own), "backupId")
-    dated_correctly = {manifest.key for manifest in without_wrong_dates([backup.manifest for _, backup in own])}
-    return [(store, backup) for store, backup in own if backup.manifest.key in dated_correctly]

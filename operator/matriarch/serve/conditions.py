@@ -162,28 +162,11 @@ def offsite_conditions(stores: Sequence[StoreSpec]) -> Iterator[Condition]:
         yield Condition(ConditionType.BACKUPS_OFFSITE, "False", "OnlyLocal", message)
 
 
-def backed_up_until(stores: Sequence[StoreContents], now: datetime) -> datetime | None:
-    """Return when the newest backup began that is good and can be decrypted. It lacks the later commits.
-
-    Only a store's own order is reliable. A backup that is dated in the future gives no time, so the one before it does.
-    """
-    starts = []
-    for contents in stores:
-        for backup in contents.backups:
-            body = backup.manifest.body
-            is_readable = backup.opens or (body.encryption is None and not contents.has_key)
-            started = parse_timestamp(body.started)
-            if backup.is_good and is_readable and started <= now + MAX_CLOCK_ERROR:
-                starts.append(started)
-                break
-    return max(starts, default=None)
-
-
 def archive_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, now: datetime) -> Iterator[Condition]:
     """Judge a continuous backup that another process keeps. That advances even while the database is idle."""
     allowed = max(_MAX_ARCHIVE_AGE, timedelta(seconds=3 * policy.sync_interval))
     for contents in stores:
-        until = contents.archived_until
+        until = contents.stream.until if contents.stream else None
         if contents.readable and (until is None or now - until > allowed):
             state = f"the stored changes end at {rfc3339(until)}" if until else "no changes are stored yet"
             yield Condition(ConditionType.SHIPPING, "False", "NotArchiving", f"Continuous backups are on, but {state}.")

@@ -11,14 +11,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import Node
-from matriarch.jobs.result import RestoreResult
-from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.jobs.spec import BackupTask
 from matriarch.local.transfer import Transfer
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.web import models
 
 if TYPE_CHECKING:
-    from matriarch.backup.sqlite.pages.states import StoredState
+    pass
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,13 +65,8 @@ class Database(Protocol):
 
     async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest: ...
 
-    def check_copy(self, target: str) -> None:
-        """Raise Refused unless a backup can be restored to a copy with this name."""
-
-    async def restore(
-        self, task: RestoreTask, target: str | None, transfer: Transfer, state: StoredState | None
-    ) -> RestoreResult:
-        """`state` is a later state of a SQLite database than that of the task's backup."""
+    def copy_url(self, target: str) -> str:
+        """Return where a copy with this name goes. Raises Refused if a backup cannot be restored to it."""
 
 
 def refuse_options(options: Mapping[str, Any], supported: tuple[str, ...]) -> None:

@@ -15,6 +15,7 @@ from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, assess
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.objects import parse_time
+from matriarch.decide.recovery.ranges import Method, choose_latest, stated_time
 from matriarch.local import outcomes
 from matriarch.local.configuration import Settings
 from matriarch.local.health.only_copies import unsaved_key_condition, work_tree_conditions
@@ -77,14 +78,16 @@ class HealthReader:
         found += conditions.lost_change_conditions(contents)
         found += conditions.maintenance_conditions(outcomes.load_result(url, "maintenance", RunReport))
 
-        until = conditions.backed_up_until(contents, now)
-        archived_until = max(filter(None, (store.archived_until for store in contents)), default=None)
-        is_archived = until is not None and archived_until is not None and archived_until > until
-        if is_archived:
-            until = archived_until
+        ranges = [
+            each
+            for reader, store in zip(self.backups.stores, contents, strict=True)
+            for each in store.ranges(reader.address, now)
+        ]
+        latest = choose_latest(ranges)
+        is_archived = latest is not None and latest.method is Method.STREAM
         state = self.continuous.state
-        if until is not None and state is not None and state.recovery_point is not None:
-            until = max(until, state.recovery_point)
+        written_until = state.recovery_point if state is not None else None
+        until = stated_time(ranges, written_until=written_until, rolled_back_at=outcomes.last_rollback(url))
         failure = state.failure if state is not None else None
         if failure is None and probe is not None and probe.tablespaces and (policy.continuous or is_archived):
             failure = Failure.of(tablespace_refusal(probe.tablespaces))

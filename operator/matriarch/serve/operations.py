@@ -28,6 +28,7 @@ class Operation:
     name: str
     digest: str = ""  # of the request, to recognize a repeat
     target: str | None = None  # the name of a restored copy
+    requested_backup: str = ""  # the `backupId` of a restore
     manifest: Manifest | None = None  # the backup that was made, or that is being restored
     is_scheduled: bool = False
     is_anonymous: bool = False  # requested without a key
@@ -60,10 +61,13 @@ class Operations:
     def find(self, kind: str, name: str | None) -> Operation | None:
         return next((operation for operation in self.of_kind(kind) if operation.name == name), None)
 
-    def start(self, operation: Operation, work: Callable[[], Awaitable[str]]) -> Operation:
-        """Start `work`, which returns the final message. Raises Refused if another operation is running."""
+    def require_idle(self) -> None:
         if (other := self.running) is not None:
             raise Refused(f"{other.kind} {other.name} is running: retry when it is done.", reason="OperationRunning")
+
+    def start(self, operation: Operation, work: Callable[[], Awaitable[str]]) -> Operation:
+        """Start `work`, which returns the final message. Raises Refused if another operation is running."""
+        self.require_idle()
         self.recent.appendleft(operation)
         self._task = asyncio.create_task(self._run(operation, work))
         return operation

@@ -13,10 +13,9 @@ import asyncpg
 from matriarch.common.cache import Cached
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.jobs.result import RestoreResult
-from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.jobs.spec import BackupTask
 from matriarch.local.health.replication import ReplicationState, read_replication
-from matriarch.local.transfer import Transfer, require_application_restored, selected_databases
+from matriarch.local.transfer import Transfer, selected_databases
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.serve.database import DataCheck, Probe, node, refuse_options
 from matriarch.sql.server import Server
@@ -51,11 +50,10 @@ _REPLICAS = """
 class PostgresDatabase:
     engine: models.Engine = "postgresql"
 
-    def __init__(self, server: Server, databases: tuple[str, ...] = (), *, is_project: bool = False) -> None:
+    def __init__(self, server: Server, databases: tuple[str, ...] = ()) -> None:
         self.name = server.database or "postgres"
         self.address = f"{server.address}/{self.name}"
         self._server = server
-        self._is_project = is_project
         self._replication = Cached(lambda: read_replication(server), REPLICATION_MAX_AGE)
         self._databases = databases or selected_databases(server)
 
@@ -116,21 +114,12 @@ class PostgresDatabase:
         opened, _ = await transfer.back_up_server(self._server, task)
         return opened
 
-    def check_copy(self, target: str) -> None:
+    def copy_url(self, target: str) -> str:
         raise Refused(
             "`matriarch serve` restores PostgreSQL only in place. For a copy, run `matriarch restore --store STORE "
             "--to URL` with the URL of another server.",
             reason="Unsupported",
         )
-
-    async def restore(
-        self, task: RestoreTask, target: str | None, transfer: Transfer, state: object = None
-    ) -> RestoreResult:
-        task = replace(task, databases=self._databases)
-        result = await transfer.restore_server(self._server, task, into_postgres=self._is_project)
-        if self._is_project:
-            require_application_restored(task, result)
-        return result
 
 
 def _replica(row: asyncpg.Record, number: int, upstream: str) -> models.Node:

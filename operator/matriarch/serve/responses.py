@@ -69,10 +69,10 @@ def backup(cluster: str, operation: Operation) -> models.Backup:
 
 
 def restore(cluster: str, operation: Operation) -> models.Restore:
-    assert operation.manifest is not None
+    manifest = operation.manifest  # None until the backup is chosen
     return {
-        "backupId": operation.manifest.body.file,
-        "backup": backup_name(operation.manifest),
+        "backupId": manifest.body.file if manifest else operation.requested_backup,
+        "backup": backup_name(manifest) if manifest else None,
         "name": operation.name,
         "namespace": NAMESPACE,
         "cluster": operation.target or cluster,

@@ -99,7 +99,7 @@ def _open_database(settings: Settings) -> Database:
     from matriarch.serve.postgresql import PostgresDatabase
     from matriarch.sql.server import Server
 
-    return PostgresDatabase(Server.from_url(url), settings.databases, is_project=settings.is_project)
+    return PostgresDatabase(Server.from_url(url), settings.databases)
 
 
 def _announce(settings: Settings, backend: LocalBackend, port: int, access: Access) -> None:

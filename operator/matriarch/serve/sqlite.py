@@ -11,13 +11,12 @@ from typing import Any
 
 import apsw
 
-from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.common.cancellation import StopFlag, in_thread
+from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.insights.sqlite.reader import Reader
-from matriarch.jobs.result import RestoreResult
-from matriarch.jobs.spec import BackupTask, RestoreTask
+from matriarch.jobs.spec import BackupTask
 from matriarch.local.transfer import Transfer
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.serve.database import DataCheck, Probe, node, refuse_options
@@ -102,18 +101,13 @@ class SqliteDatabase:
     async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest:
         return await transfer.back_up_file(self._path, task)
 
-    def check_copy(self, target: str) -> None:
-        path = self._copy_path(target)
+    def copy_url(self, target: str) -> str:
+        path = self._path.with_name(f"{target}.db")
         if len(target) > 63:
             raise Refused("target must have at most 63 characters.", reason="BadRequest")
         if os.path.lexists(path):
             raise Refused(f"{path} already exists: choose another target.", reason="TargetExists")
-
-    def _copy_path(self, target: str) -> Path:
-        return self._path.with_name(f"{target}.db")
-
-    async def restore(
-        self, task: RestoreTask, target: str | None, transfer: Transfer, state: StoredState | None
-    ) -> RestoreResult:
-        path = self._path if target is None else self._copy_path(target)
-        return await transfer.restore_file(path, task, state)
+        url = f"file:{path}"
+        if sqlite_path(url) != path:
+            raise Refused(f"No URL names {path}, so restore the copy with the command.", reason="Unsupported")
+        return url

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime, timedelta
 
+from matriarch.backup.continuous import StreamEnd
 from matriarch.local.configuration import BackupPolicy
 from matriarch.local.health.store_reader import StoreContents
 from matriarch.serve.conditions import archive_conditions
@@ -50,7 +51,7 @@ def test_failure_is_a_problem_while_scheduled_backups_continue(new_server, new_p
     )
 
 
-def test_restore_route_skips_base_backups_and_names_the_later_writes(new_server, new_project):
+def test_restore_route_returns_the_archived_writes(new_server, new_project):
     server = new_server(15)
     project = new_project(server)
     server.add_note(1)
@@ -62,12 +63,11 @@ def test_restore_route_skips_base_backups_and_names_the_later_writes(new_server,
     serve.finish({"action": "restore", "backupId": "latest"})
     serve.await_event("RestoreComplete")
 
-    assert server.notes() == [1]
-    assert "--target-time" in serve.output
+    assert server.notes() == [1, 2]
 
 
 def test_archive_that_has_stopped_is_a_problem():
     now = datetime.now(UTC)
-    stores = [StoreContents(archived_until=now - timedelta(minutes=age)) for age in (1, 6)]
+    stores = [StoreContents(stream=StreamEnd(now - timedelta(minutes=age))) for age in (1, 6)]
     conditions = archive_conditions(stores, BackupPolicy(cron=None, continuous=True), now)
     assert [condition.reason for condition in conditions] == ["NotArchiving"]

@@ -188,9 +188,7 @@ def _checked_data(options: CheckCommandOptions) -> CheckedData:
     if options.store or options.backup != "latest" or (options.url is None and project.may_have_backups):
         named = project.database(options.url, quiet=True)
         access = StoreAccess.for_reading(options, options.backup)
-        return CheckedData(
-            access=access, backup=options.backup, url=named.url if named else None, database=options.database
-        )
+        return CheckedData(access=access, url=named.url if named else None, database=options.database)
     if (database := project.database(options.url)) is None:
         return CheckedData()
     if database.file and is_sqlite_url(database.url) and not sqlite_path(database.url).exists():  # a fresh clone

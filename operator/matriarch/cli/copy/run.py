@@ -34,7 +34,6 @@ from matriarch.copies.verification.verdict import ScrubPolicy
 from matriarch.jobs.spec import BackupTask
 from matriarch.local.transfer import Transfer
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import check_before_restore
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Database
 from matriarch.repository.manifest_reader import require_engine
@@ -171,7 +170,7 @@ class _CopyCommand:
         store = access.open_cluster()
         backup = access.find_backup("logical", allow_unencrypted=not access.encrypts)
         require_engine(backup, sqlite=isinstance(self.destination, Path))
-        check_before_restore(store, backup.manifest, is_latest=self._backup_id == "latest", among=access.among)
+        access.check_not_failed(backup.manifest)
         return store, backup
 
     async def _from_file(self, to: Path) -> CopyResult:

@@ -1,15 +1,46 @@
-"""After a restore or a move, tell the user whether the project's backups continue."""
+"""After a restore or a move, let the project's backups continue, and tell the user what is left to do."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
 from matriarch.cli import terminal
+from matriarch.cli.options import StoreOptions
+from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common import console
-from matriarch.common.errors import MatriarchError
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.local.ownership.handover import hand_over
+from matriarch.local.restore import rollback
+from matriarch.local.restore.request import Request
 from matriarch.repository.manifest import Manifest
 from matriarch.settings.home_files import update_home
-from matriarch.settings.project import Project
+from matriarch.settings.project import DatabaseChoice, Project
 from matriarch.settings.stores import choose_stores
+
+
+@contextmanager
+def protecting(request: Request, restored: Manifest, access: StoreAccess, options: StoreOptions) -> Iterator[None]:
+    """Surround a restore. Afterwards, the project's backups continue from the restored state."""
+    own = _project_stores(request.url, access, options)
+    stores = own.run(rollback.stores_to_update(own, request), "Checking the stores") if own else []
+    yield
+    if request.is_project:
+        continue_backups(request.url, restored, options.endpoint)
+    if own is not None and stores:
+        interrupted = "the data is in place, but not backed up; run `matriarch backup`"
+        for message in own.run(rollback.back_up_restored(own, request.url, stores), interrupted=interrupted):
+            own.note(message)
+
+
+def _project_stores(url: str, access: StoreAccess, options: StoreOptions) -> StoreAccess | None:
+    """Return None unless `url` is the project's database."""
+    with suppress(Refused):  # The restore may have been given all that it needs, without these settings.
+        project = Project.find()
+        database = project.database(None, quiet=True) if project.has_store else None
+        if database is not None and database.identity == DatabaseChoice(url).identity:
+            return access if access.are_configured else StoreAccess(StoreOptions())
+    return None
 
 
 def continue_backups(url: str, restored: Manifest | None = None, endpoint: str | None = None) -> None:

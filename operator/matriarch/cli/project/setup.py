@@ -31,14 +31,13 @@ from matriarch.common.console import note, printable, warn
 from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.local.listing import newest_backup
 from matriarch.local.ownership.folder import current_folder
 from matriarch.local.ownership.stale_database import record_other_databases
 from matriarch.local.stores import create_directory
 from matriarch.migrations.project_tool import detect_tool, detect_tools, tool_in
 from matriarch.reports.health import Assessment
-from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import ENVIRONMENT, Kek
-from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
 from matriarch.settings import stores
 from matriarch.settings.home import HOME_SETTING, PRIVATE_FOLDER, URL, data_directory
@@ -335,11 +334,7 @@ def _verify(access: StoreAccess, url: str) -> None:
     store = access.open_folder(access.run(current_folder(access.spec, access.open_folder, url)))
 
     def work() -> None:
-        index = ManifestIndex(store)
-        listing = catalog.Catalog.of(index, index.keys[:1])
-        if listing.broken:
-            raise listing.broken[0].error
-        newest = listing.manifests[0]
+        listing, newest = newest_backup(store)
         tracker = access.tracker
         stop = access.stop
         result = verify_backup(store, listing, newest, access.keys, allow_unencrypted=True, tracker=tracker, stop=stop)

@@ -7,39 +7,26 @@ import io
 import json
 import sys
 from collections.abc import Callable, Coroutine, Sequence
-from functools import cache, cached_property, partial
+from functools import cached_property
 from typing import Any, TypeVar
 
 import msgspec
 
-from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.cli import terminal
 from matriarch.cli.options import StoreOptions, parse_rate
-from matriarch.cli.standalone.store_choice import choose_store
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.console import note, warn
+from matriarch.common.console import note, printable, warn
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
-from matriarch.local.ownership.backups import Subject, own_backups, subject_of
+from matriarch.local.ownership.backups import Subject, subject_of
 from matriarch.local.ownership.folder import folder_for_backup, shared_prefix_warnings
-from matriarch.local.shrinking import refuse_if_emptied, warn_if_shrunk
-from matriarch.local.stores import STORE_OUTAGE, create_directory
-from matriarch.local.transfer import Transfer
-from matriarch.repository import generations
-from matriarch.repository.catalog import BackupFilter, Kind, every_backup
+from matriarch.local.restore.sources import Sources
+from matriarch.local.stores import create_directory, probe
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.emptied import SEARCHED_BACKUPS, read_emptying
-from matriarch.repository.generations import OpenStore
-from matriarch.repository.history import History
-from matriarch.repository.inventory import check_before_restore
-from matriarch.repository.manifest import Manifest, OpenedManifest
-from matriarch.repository.manifest_index import ManifestIndex
-from matriarch.repository.manifest_reader import find_trusted
-from matriarch.repository.ownership import only_cluster
+from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.factory import open_store
 from matriarch.settings import stores
 from matriarch.settings.project import Project
 from matriarch.settings.variables import BOOLEANS
@@ -47,7 +34,7 @@ from matriarch.settings.variables import BOOLEANS
 T = TypeVar("T")
 
 
-class StoreAccess:
+class StoreAccess(Sources):
     """One command's use of the store in its options, or else of the first configured one.
 
     `max_rate` is the value of --max-rate.
@@ -58,16 +45,36 @@ class StoreAccess:
         self._max_rate = max_rate
         self._project = Project.find()
         self._settings = self._project if options.store is None else self._project.beside_flags()
-        self.specs = stores.choose_stores(self._project, options.store, options.endpoint)
-        self.spec = self.specs[0]
-        self.backup_id: str = getattr(options, "backup_id", None) or "latest"
-        self.open_folder: OpenStore = cache(lambda spec: open_store(spec, self.stop))  # A client is slow to create.
-        self._open_briefly: OpenStore = cache(partial(open_store, outage=STORE_OUTAGE))
-        self._subjects: list[Subject] = []
-        self._is_own_required = False
-        self.stop = StopFlag()
-        self.rate = parse_rate(max_rate)
-        self.tracker = ProgressTracker(throttle=Throttle(self.rate, self.stop.sleep) if self.rate else None)
+        specs = stores.choose_stores(self._project, options.store, options.endpoint)
+        stop = StopFlag()
+        rate = parse_rate(max_rate)
+        super().__init__(specs, stop, ProgressTracker(throttle=Throttle(rate, stop.sleep) if rate else None))
+        self.rate = rate
+        self.backup_id = getattr(options, "backup_id", None) or "latest"
+
+    @classmethod
+    def for_restore(
+        cls,
+        options: StoreOptions,
+        backup_id: str,
+        max_rate: str | None = None,
+        *,
+        databases: Sequence[str] | None = None,
+        url: str | None = None,
+        only_own: bool = False,
+    ) -> StoreAccess:
+        """Look for this backup. `local/restore/` then chooses the store.
+
+        `latest` is the newest data of `databases`, of the project's database or of the one at `url`, whichever has
+        any. In a project's own stores, `only_own` forbids that of any other database.
+        """
+        access = cls(options, max_rate)
+        subjects = [access.project_subject, subject_of(url) if url else None] if backup_id == "latest" else []
+        if options.store is not None:
+            subjects.reverse()
+        known = [subject for subject in (tuple(databases or ()), *subjects) if subject]
+        access.look_for(backup_id, known, is_own_required=only_own and options.store is None)
+        return access
 
     @classmethod
     def for_reading(
@@ -81,23 +88,9 @@ class StoreAccess:
         url: str | None = None,
         only_own: bool = False,
     ) -> StoreAccess:
-        """Use the configured store that has this backup. See `choose_store`.
-
-        `latest` is the newest backup of `databases`, of the project's database or of the one at `url`, whichever has
-        one. Failing that, it is the store's newest, as for a copy under another name. `only_own` forbids that in a
-        project's own stores.
-        """
-        access = cls(options, max_rate)
-        access.backup_id = backup_id
-        if backup_id == "latest":
-            subjects = [access.project_subject, subject_of(url) if url else None]
-            if options.store is not None:
-                subjects.reverse()
-            access._subjects = [subject for subject in (tuple(databases or ()), *subjects) if subject]
-            access._is_own_required = only_own and options.store is None
-        if len(access.specs) > 1:
-            chosen = choose_store(access.specs, access._open_briefly, backup_id, access.among, prefer_good=prefer_good)
-            access.spec = chosen or access.spec
+        """Like `for_restore`, for a command that reads one backup, from the configured store that has it."""
+        access = cls.for_restore(options, backup_id, max_rate, databases=databases, url=url, only_own=only_own)
+        access.choose_store(prefer_good=prefer_good)
         return access
 
     @cached_property
@@ -108,59 +101,15 @@ class StoreAccess:
                     return subject_of(database.url, database.names)
         return None
 
-    def open_promptly(self, spec: StoreSpec) -> Store:
-        """Open a folder that is not waited for if another store can replace it."""
-        return self._open_briefly(spec) if len(self.specs) > 1 else self.open_folder(spec)
+    @property
+    def are_configured(self) -> bool:
+        return self._options.store is None
 
-    @cached_property
-    def history(self) -> History:
-        return History(self.specs, self.open_promptly)
+    def note(self, message: str) -> None:
+        note(printable(message))
 
-    @cached_property
-    def among(self) -> BackupFilter:
-        """The backups of which `latest` is the newest. Raises Refused (BackupAmbiguous)."""
-        for subject in dict.fromkeys(self._subjects):
-            own = own_backups(subject, self.keys)
-            own.learn(self.history)
-            own.require_unambiguous()
-            if any(own.includes(*located) for located in self.history):
-                if not own.includes(*next(iter(self.history))):
-                    note("skipping the newer backups of other databases, which `matriarch backups` lists")
-                return own.includes
-            if self._is_own_required:
-                return own.includes
-        return every_backup
-
-    def find_backup(self, kind: Kind | None, *, allow_unencrypted: bool) -> OpenedManifest:
-        """Find and authenticate the backup of `for_reading`. Pass on its name: another may become the latest."""
-        keys = self.keys
-        opened = find_trusted(self.open_cluster(), self.backup_id, keys, allow_unencrypted, kind, self.among)
-        if kind == "logical" and self.backup_id == "latest":
-            self._warn_of_newer_physical_backup(opened.manifest)
-        return opened
-
-    def _warn_of_newer_physical_backup(self, logical: Manifest) -> None:
-        """`status` and `drill` count a physical backup as the newest, but it cannot be loaded into a running server."""
-        for manifest in ManifestIndex(self.open_cluster()).walk():
-            if manifest.body.id == logical.body.id:
-                return
-            if manifest.body.kind == "physical" and manifest.body.schedule != BASE_SCHEDULE:
-                warn(
-                    f"{logical.body.name} is only the newest logical backup. The physical backup {manifest.body.name} "
-                    "has newer data; restore that with --to-directory, or single tables with --table."
-                )
-                return
-
-    def check_before_restore(self, manifest: Manifest, *, is_whole_database: bool = True) -> None:
-        """Check a backup that was chosen as the newest. The engines check one that is named."""
-        if self.backup_id != "latest":
-            return
-        check_before_restore(self.open_cluster(), manifest, is_latest=True, among=self.among)
-        # A cluster's folder may be further down in the store.
-        history = History([self.cluster_spec], self.open_folder) if manifest.body.origin.cluster else self.history
-        if is_whole_database:
-            refuse_if_emptied(read_emptying(manifest, history, self.among, self.keys, SEARCHED_BACKUPS))
-        warn_if_shrunk(manifest, history, self.among)
+    def warn(self, *warnings: str) -> None:
+        warn(*warnings)
 
     def in_each_store(self, work: Callable[[StoreAccess], None]) -> None:
         """Run a command for every store, even after a failure, and exit with the first failure's code.
@@ -193,7 +142,7 @@ class StoreAccess:
         try:
             try:
                 if not self._options.needs_key:  # A backup waits minutes for its store, but a listing should not.
-                    open_store(spec, outage=STORE_OUTAGE).check()
+                    probe(access.open_briefly(spec))
                 work(access)
             except MatriarchError as error:
                 terminal.fail(error)
@@ -240,39 +189,13 @@ class StoreAccess:
                     overridden.append(name)
         warn(*stores.unused_settings(project, overridden))
 
-    @cached_property
-    def cluster_spec(self) -> StoreSpec:
-        """The folder to read: the backup's generation, the store itself, or the only cluster under it.
-
-        The operator gives each cluster its own folder, but after a disaster the user may know only the bucket. Raises
-        Refused (BackupNotFound for no cluster or several, which it lists) and Unavailable.
-        """
-        store = self.open_checked()
-        folder = generations.locate(self.spec, self.open_folder, self.backup_id, self.among)
-        if folder is None:
-            folder = only_cluster(store, "append one of them to the store URL")
-        return self.spec.below(folder) if folder else self.spec
-
-    def open(self) -> Store:
-        return self.open_folder(self.spec)
-
-    def open_checked(self) -> Store:
-        store = self.open()
-        store.check()
-        return store
-
-    def open_cluster(self) -> Store:
-        return self.open_folder(self.cluster_spec)
-
-    def open_generations(self) -> list[Store]:
-        """Open all generations of the store, newest first."""
-        return list(map(self.open_folder, generations.list_generations(self.spec, self.open_checked())))
-
     def open_for_backup(self, url: str, *, same_database: bool, in_empty_parent: bool = False) -> Store:
         """Open the generation of the database at `url`. With `same_database`, start one if it has none."""
         store = self.open()
         if create_directory(self.spec, in_empty_parent=in_empty_parent):
             note(f"created the directory {store.address}")
+        if len(self.specs) > 1:  # A silent store must not hold up the others.
+            self.call(lambda: probe(self.open_briefly(self.spec)), "Connecting")
         if self.encrypts and not self.keys:
             return store  # The backup reports that first.
         keys = self.keys if self.encrypts else ()
@@ -280,9 +203,6 @@ class StoreAccess:
         store = self.open_folder(self.run(folder, "Connecting"))
         warn(*self.call(lambda: shared_prefix_warnings(self.spec, self.open_folder), "Connecting"))
         return store
-
-    def transfer(self, store: Store) -> Transfer:
-        return Transfer(store, self.keys, self.tracker, self.stop)
 
     def progress(self) -> str:
         return format_progress(self.tracker)

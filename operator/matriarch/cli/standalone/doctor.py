@@ -9,23 +9,22 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
 from matriarch.backup.postgresql.owner.limits import RestoreLimits, read_restore_limits
-from matriarch.backup.postgresql.wal_archive.overview import read_recent
 from matriarch.cli.doctor.backups import BackupFacts, check_backups
-from matriarch.cli.doctor.check import Area, Check, Diagnosis, Fault, listed
+from matriarch.cli.doctor.check import Area, Check, Diagnosis, Fault
 from matriarch.cli.doctor.migrations import MigrationFacts, MigrationHistory, check_migrations
 from matriarch.cli.doctor.performance import PerformanceFacts, check_performance
 from matriarch.cli.doctor.problems import checks_of, with_problems
 from matriarch.cli.doctor.replication import ReplicationFacts, check_replication
 from matriarch.cli.serve.options import ServeOptions
-from matriarch.cli.serve.settings import read_settings
+from matriarch.cli.serve.settings import backup_policy, read_settings
+from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup import emptied
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import find_problems, node_conditions
@@ -33,12 +32,12 @@ from matriarch.insights.postgresql.reader import ERRORS
 from matriarch.jobs.spec import BackupTask
 from matriarch.local.health.preconditions import check_next_backup
 from matriarch.local.health.replication import read_replication
+from matriarch.local.health.store_check import StoreCheck, check_store
 from matriarch.local.insights import open_source
-from matriarch.local.ownership.backups import own_backups, subject_of
+from matriarch.local.ownership.backups import subject_of
 from matriarch.local.ownership.folder import current_folder
 from matriarch.local.ownership.stale_database import require_current_database
-from matriarch.local.shrinking import check_new_backup
-from matriarch.local.stores import STORE_OUTAGE
+from matriarch.local.stores import STORE_OUTAGE, probe
 from matriarch.migrations.database import open_database
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.plan import Plan, read_plan
@@ -47,12 +46,8 @@ from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Tool, read_migrations
 from matriarch.reports.health import Assessment, Problem
 from matriarch.repository import ownership
-from matriarch.repository.catalog import BackupFilter, every_backup
-from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.history import merge
-from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.manifest_cache import ManifestCache
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import Store, clock_warnings
 from matriarch.repository.stores.factory import open_store
 from matriarch.serve.server import assess_once
 from matriarch.settings.project import Project
@@ -82,6 +77,8 @@ async def diagnose(subject: Subject, areas: Sequence[Area]) -> Diagnosis:
         project = Project.find() if subject.uses_configured_stores else Project.find().beside_flags()
         specs = choose_stores(project, subject.store, subject.endpoint)
         stores = [await _store_facts(subject, spec, project) for spec in specs]
+    if assessment is not None and _has_schedule():  # The list of problems then says when a backup is late.
+        stores = [replace(facts, max_age=None) for facts in stores]
     problems = (*assessment.problems, *assessment.advice) if assessment else None
     checks = {area: await _check_area(subject, area, stores, problems, named=len(areas) == 1) for area in areas}
     return Diagnosis(checks, assessment)
@@ -94,6 +91,10 @@ async def _assess_project(subject: Subject) -> Assessment | None:
         return await assess_once(read_settings(ServeOptions(endpoint=subject.endpoint, migrations=subject.migrations)))
     except Refused:  # A setting is invalid. The checks report it, if it concerns them.
         return None
+
+
+def _has_schedule() -> bool:
+    return backup_policy(Project.find().values(["BACKUP_SCHEDULE"]), (), unencrypted=False).cron is not None
 
 
 async def _check_area(
@@ -234,13 +235,21 @@ def _history(plan: Plan) -> MigrationHistory:
 
 async def _store_facts(subject: Subject, spec: StoreSpec, project: Project) -> BackupFacts:
     """Read the database's generation of the store, and run the preconditions of its next backup."""
-    open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
+    manifests = ManifestCache()
+    open_folder = cache(lambda folder: manifests.attach(open_store(folder, outage=STORE_OUTAGE)))
     folder = spec
-    with contextlib.suppress(MatriarchError):  # The checks below report it, on the last generation if that is known.
-        folder = await current_folder(spec, open_folder, None)
-        folder = await current_folder(spec, open_folder, subject.url)
-    facts = await asyncio.to_thread(_read_store, subject, spec, folder, project)
-    if subject.url is None or facts.store is None:
+    try:
+        await in_thread(lambda: probe(open_folder(spec)))
+        with contextlib.suppress(MatriarchError):  # The checks report it, on the last generation if that is known.
+            folder = await current_folder(spec, open_folder, None)
+            folder = await current_folder(spec, open_folder, subject.url)
+        keys = tuple(key for key in read_keys(project, []) if key.opens)
+        own = subject_of(subject.url, subject.databases) if subject.url else None
+        found = await in_thread(lambda: check_store(spec, folder, open_folder, own, keys))
+    except MatriarchError as error:
+        return BackupFacts(faults=(Fault.of(error),))
+    facts = _backup_facts(found, open_folder(folder).address, folder)
+    if subject.url is None:
         return facts
     try:
         if subject.is_project:
@@ -257,62 +266,18 @@ async def _store_facts(subject: Subject, spec: StoreSpec, project: Project) -> B
     return facts
 
 
-def _own_filter(subject: Subject, store: Store, keys: tuple[Kek, ...]) -> BackupFilter:
-    if subject.url is None:
-        return every_backup
-    own = own_backups(subject_of(subject.url, subject.databases), keys)
-    own.learn(merge([(store, ManifestIndex(store).walk())]))
-    return own.includes
-
-
-def _read_store(subject: Subject, root: StoreSpec, spec: StoreSpec, project: Project) -> BackupFacts:
-    """Find the newest good backup, and what cannot be restored. This needs no key."""
-    try:
-        store = open_store(spec, outage=STORE_OUTAGE if project.is_initialized else None)
-        store.check()
-        keys = tuple(key for key in read_keys(project, []) if key.opens)
-        catalog, restorable = read_recent(store, keys, _own_filter(subject, store, keys))
-        if not catalog.manifests and not catalog.broken and (folders := ownership.folders(store)):
-            message = f"The backups are in folders. Append one of these to --store: {listed(folders)}."
-            return BackupFacts(faults=(Fault(Reason.BACKUP_NOT_FOUND, message),))
-        warnings = [*clock_warnings(store), *(str(broken.error) for broken in catalog.broken)]
-    except MatriarchError as error:
-        return BackupFacts(faults=(Fault.of(error),))
-
-    facts = BackupFacts(store=store.address)
-    faults = list[Fault]()
-    good = next((backup.manifest.body for backup in restorable.backups if backup.is_good), None)
-    if restorable.backups and not restorable.backups[0].is_good:
-        alternative = f" The newest good backup is {good.name}." if good is not None else ""
-        faults.append(Fault("LastBackupUnrestorable", restorable.backups[0].problem + alternative))
-    if subject.url and restorable.backups:
-        newest = restorable.backups[0].manifest
-        open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
-        if problem := check_new_backup(newest, subject_of(subject.url, subject.databases), root, open_folder, keys):
-            faults.append(Fault(emptied.REASON, problem))
-    if keys and good is not None and good.encryption:
-        opens = any(backup.opens for backup in restorable.backups if backup.id == good.id)
-        if not opens:
-            faults.append(Fault(Reason.WRONG_KEY, f"The configured key does not open {good.name}."))
-    if catalog.broken and all(manifest.body.sequence < catalog.newest_sequence for manifest in catalog.manifests):
-        faults.append(Fault("LastBackupUnrestorable", "The manifest of the newest backup cannot be read."))
-    if restorable.open_gap is not None:
-        faults.append(Fault("WalGap", restorable.archive_problem))
-    elif restorable.archive_problem:
-        warnings.append(restorable.archive_problem)
-
-    warnings += [backup.problem for backup in restorable.backups[1:] if not backup.is_good]
-    if good is not None:
-        warnings += [f"{good.name}: {warning}" for warning in good.warnings]
+def _backup_facts(found: StoreCheck, address: str, folder: StoreSpec) -> BackupFacts:
+    faults = [Fault(*fault) for fault in found.faults]
+    facts = BackupFacts(store=address, warnings=found.warnings[:_MAX_LISTED])
+    if (good := found.newest_good) is not None:
         age = (datetime.now(UTC) - datetime.fromisoformat(good.finished)).total_seconds()
         facts = replace(facts, latest=good.name, latest_age=max(age, 0), needed_bytes=good.stored_size)
-
-    if spec.local is not None:
-        writable = os.access(spec.local.path, os.W_OK | os.X_OK)
+    if folder.local is not None:
+        writable = os.access(folder.local.path, os.W_OK | os.X_OK)
         if not writable:
-            faults.append(Fault(Reason.PERMISSION_DENIED, f"{spec.local.path} is not writable."))
-        facts = replace(facts, is_writable=writable, free_bytes=shutil.disk_usage(spec.local.path).free)
-    return replace(facts, faults=tuple(faults), warnings=tuple(warnings[:_MAX_LISTED]))
+            faults.append(Fault(Reason.PERMISSION_DENIED, f"{folder.local.path} is not writable."))
+        facts = replace(facts, is_writable=writable, free_bytes=shutil.disk_usage(folder.local.path).free)
+    return replace(facts, faults=tuple(faults))
 
 
 async def _performance_facts(url: str) -> PerformanceFacts:

@@ -31,7 +31,6 @@ from matriarch.migrations.other_tools.local_command import LocalCommand
 from matriarch.migrations.resolve import allowance_entry, migration_name
 from matriarch.migrations.restored_copy import Copy, CopyOptions, empty_copy, require_programs_for, restored_copy
 from matriarch.migrations.source import Engine, MigrationSource
-from matriarch.repository import catalog
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
@@ -42,7 +41,6 @@ class CheckedData:
     """Where the copy comes from: the store, or else the database at the URL. With neither, it is empty."""
 
     access: StoreAccess | None = None
-    backup: str = "latest"
     url: str | None = field(default=None, repr=False)  # With a store, it only names the database, role and schema.
     database: str | None = None
     engine: Engine | None = None  # of an empty database
@@ -122,7 +120,7 @@ async def _make_copy(
 ) -> AsyncIterator[Copy]:
     if (access := data.access) is not None:
         store = await in_thread(access.open_cluster)
-        backup = (await in_thread(lambda: catalog.find(store, data.backup, among=access.among))).body
+        backup = (await in_thread(access.find_manifest)).body
         # The reverse is usual: a developer's URL names a SQLite file, and production runs PostgreSQL.
         if backup.sqlite is not None and data.url and not is_sqlite_url(data.url):
             raise Refused(

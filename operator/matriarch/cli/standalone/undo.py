@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 
 from matriarch.backup.postgresql.recovery.source import RecoverySource
-from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, find_own_archive
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.undo_options import UndoOptions
 from matriarch.cli.undo_output import show_report
@@ -18,6 +17,7 @@ from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.stalls import time_limit
 from matriarch.jobs.live_spec import UndoReport, UndoTask
+from matriarch.local.restore.archives import archive_recent_commits, find_own_archive
 from matriarch.local.server_facts import archive_server
 from matriarch.settings.project import DatabaseChoice
 from matriarch.sql.server import Server

@@ -9,17 +9,20 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cache
 
-from matriarch.backup.postgresql.continuous.window import restorable_until
+from matriarch.backup.continuous import StreamEnd
+from matriarch.backup.postgresql.continuous.window import stream_end
 from matriarch.backup.postgresql.wal_archive.overview import restorable_now
 from matriarch.backup.sqlite.pages import states as sqlite_states
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.backup.emptied import Emptying
+from matriarch.decide.recovery.ranges import Range, choose_latest
 from matriarch.local.configuration import BackupPolicy, Settings
 from matriarch.local.ownership.backups import own_backups
 from matriarch.local.ownership.folder import folder_for_backup
-from matriarch.local.stores import STORE_OUTAGE
+from matriarch.local.ranges import backup_ranges, stream_range
+from matriarch.local.stores import STORE_OUTAGE, probe
 from matriarch.repository import catalog
 from matriarch.repository.emptied import current_emptying
 from matriarch.repository.generations import OpenStore, list_generations
@@ -29,6 +32,7 @@ from matriarch.repository.inventory import (
     StoredBackup,
 )
 from matriarch.repository.manifest import Manifest
+from matriarch.repository.manifest_cache import ManifestCache
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
@@ -53,10 +57,16 @@ class StoreContents:
     """Its backups in the store's other generations."""
     foreign: tuple[StoredBackup, ...] = ()
     """The backups of other databases. They are only listed, and restored by name."""
-    archived_until: datetime | None = None
-    """The time up to which the WAL or the changed pages of a continuous backup can be restored."""
+    stream: StreamEnd | None = None
+    """How far the WAL or the change sets of a continuous backup can be restored."""
     lost_changes: tuple[str, ...] = ()
     """Describes the periods in the retention window that SQLite's damaged change sets have cost."""
+
+    def ranges(self, store: str, now: datetime) -> list[Range]:
+        ranges = list(backup_ranges(store, self.backups, now, needs_encryption=self.has_key))
+        if self.stream is not None and choose_latest(ranges) is not None:
+            ranges.append(stream_range(store, self.stream))
+        return ranges
 
     @property
     def manifests(self) -> list[Manifest]:
@@ -81,8 +91,11 @@ class StoreReader:
         self.spec = spec
         self.address = address(spec)
         self.contents = Cached(self._read_store, STORE_MAX_AGE, idle_factor=0)
+        self._downloads = ManifestCache()  # from one reading to the next
         # Opened on first use, so that missing credentials do not stop the backups to other stores.
-        self.open_folder: OpenStore = cache(lambda folder: open_store(folder, stop, outage=STORE_OUTAGE))
+        self.open_folder: OpenStore = cache(
+            lambda folder: self._downloads.attach(open_store(folder, stop, outage=STORE_OUTAGE))
+        )
         self._reader = cache(lambda folder: _FolderReader(self.open_folder(folder), settings.backups))
         # A restore refuses a file that is open, and this reads in the background.
         self.own = own_backups(settings.subject, settings.backups.keys, may_open=False)
@@ -116,8 +129,9 @@ class StoreReader:
         return replace(current, others=other_backups, foreign=foreign)
 
     def _read_generations(self) -> dict[StoreSpec, StoreContents]:
+        self._downloads.clear()
         root = self.open_folder(self.spec)
-        root.check()
+        probe(root)
         readers = {folder: self._reader(folder) for folder in list_generations(self.spec, root)}
         listings = {folder: reader.list_manifests() for folder, reader in readers.items()}
         history = merge((self.open_folder(folder), listing.manifests) for folder, listing in listings.items())
@@ -136,7 +150,7 @@ class _FolderReader:
         self._inspection_key: object = None
         self._wal_gap = ""
         self._lost_changes: tuple[str, ...] = ()
-        self._archived: tuple[float, datetime | None] | None = None  # with the monotonic time of reading it
+        self._archived: tuple[float, StreamEnd | None] | None = None  # with the monotonic time of reading it
 
     def list_manifests(self) -> catalog.Catalog:
         """List the folder. A manifest never changes, so only new ones are downloaded."""
@@ -157,7 +171,7 @@ class _FolderReader:
         try:
             own_ids = {manifest.body.id for manifest in listing.manifests if among(self._store, manifest)}
             inspected = self._inspect(listing, own_ids)
-            archived_until = self._archived_until([backup for backup in inspected if backup.id in own_ids], listing)
+            stream = self._stream_end([backup for backup in inspected if backup.id in own_ids], listing)
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
         backups = tuple(backup for backup in inspected if backup.id in own_ids)
@@ -171,10 +185,10 @@ class _FolderReader:
         problems = [newest_problem, *manifest_errors, self._wal_gap]
         has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
         problem = next(filter(None, problems), None)
-        contents = StoreContents(backups, problem, has_key=has_key, foreign=foreign, archived_until=archived_until)
+        contents = StoreContents(backups, problem, has_key=has_key, foreign=foreign, stream=stream)
         return replace(contents, lost_changes=self._lost_changes)
 
-    def _archived_until(self, own: list[StoredBackup], listing: catalog.Catalog) -> datetime | None:
+    def _stream_end(self, own: list[StoredBackup], listing: catalog.Catalog) -> StreamEnd | None:
         is_sqlite = any(backup.manifest.body.sqlite for backup in own)
         if not is_sqlite and not any(manifest.body.physical for manifest in listing.manifests):
             return None
@@ -183,10 +197,10 @@ class _FolderReader:
                 readable = (
                     backup.manifest for backup in own if backup.opens or backup.manifest.body.encryption is None
                 )
-                until = sqlite_states.restorable_until(self._store, readable)
+                end = sqlite_states.stream_end(self._store, readable)
             else:
-                until = restorable_until(self._store, self._policy.archive_keys)
-            self._archived = (time.monotonic(), until)
+                end = stream_end(self._store, self._policy.archive_keys)
+            self._archived = (time.monotonic(), end)
         return self._archived[1]
 
     def _inspect(self, listing: catalog.Catalog, own_ids: set[str]) -> tuple[StoredBackup, ...]:

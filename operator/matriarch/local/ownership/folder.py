@@ -219,6 +219,17 @@ def _compare_generations(
     return warnings
 
 
+async def has_own_backups(spec: StoreSpec, open_folder: OpenStore, url: str) -> bool:
+    """Return whether the database at `url` already backs up to this store. Raises MatriarchError."""
+    writer = await identify(url)
+
+    def search() -> bool:
+        folder = find_own_folder(spec, open_folder, writer)
+        return folder is not None and _has_backups_of(open_folder(folder), writer, catalog.every_backup)
+
+    return await in_thread(search)
+
+
 def _has_backups_of(store: Store, writer: BackupWriter, among: BackupFilter) -> bool:
     index = ManifestIndex(store)
     own = (manifest for manifest in index.walk() if among(store, manifest))

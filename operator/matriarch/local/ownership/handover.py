@@ -15,7 +15,7 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import MatriarchError
 from matriarch.local.ownership.folder import folder_for_backup, record_restored_file
-from matriarch.local.stores import STORE_OUTAGE
+from matriarch.local.stores import STORE_OUTAGE, probe
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
@@ -47,6 +47,7 @@ async def _hand_over_store(project: Project, spec: StoreSpec, url: str) -> list[
     if is_default and not await in_thread(path.exists):
         return []
     open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
+    await in_thread(lambda: probe(open_folder(spec)))
     folder = await folder_for_backup(spec, open_folder, url, may_start=is_private, has_data=True)
     store = open_folder(folder)
     if folder == spec or await in_thread(lambda: any(store.list("manifests"))):

@@ -76,7 +76,7 @@ class RemoteStore(ABC, Generic[Spec, Client]):
             return self._made
 
     def check(self) -> None:
-        self.call(self._date_header, outage=15.0)
+        self.call(self._date_header, outage=min(15.0, self._outage))
 
     def now(self) -> datetime:
         date = self.call(self._date_header)

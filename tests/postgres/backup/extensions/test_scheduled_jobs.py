@@ -9,13 +9,13 @@ from collections.abc import Callable
 import asyncpg
 import pytest
 
-from matriarch.cli.standalone.backups import logical_restore
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.jobs.backup_result import describe
 from matriarch.jobs.spec import RestoreTask
+from matriarch.local.restore.postgresql import load
 from matriarch.local.transfer import Transfer
 from matriarch.migrations.restored_copy import CopyOptions, restored_copy
 from matriarch.postgres.config.preload import CLOSED, PAUSE_JOBS
@@ -171,7 +171,7 @@ def test_a_restore_to_another_server_holds_the_jobs_until_they_are_released(
     def restore_to(server: Postgres, *, is_project: bool = False) -> list[str]:
         transfer = Transfer(store, (KEY,), ProgressTracker(), StopFlag())
         task = RestoreTask(backup="latest", mode="in-place", restore_id=new_id(), amcheck=False)
-        in_loop(logical_restore.load(server.server(), transfer, task, is_project=is_project))
+        in_loop(load(server.server(), transfer, task, is_project=is_project))
         return [warning.partition("To release them: ")[2] for warning in transfer.tracker.warnings if "held" in warning]
 
     copy = new_server()

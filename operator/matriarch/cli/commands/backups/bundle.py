@@ -13,7 +13,8 @@ from matriarch.cli.terminal import show, usage
 from matriarch.common.console import note
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.repository import catalog, ownership
+from matriarch.local.listing import list_manifests
+from matriarch.repository import ownership
 from matriarch.repository.crypto import bundle, sealed_box
 from matriarch.repository.crypto.bundle import BundleInfo
 from matriarch.repository.crypto.keys import Kek, PrivateKey, PublicKey
@@ -89,13 +90,12 @@ def _read_bundle_info(store: Store, endpoint: str | None) -> BundleInfo:
         owner = json.loads(store.get(ownership.OWNER) or b"")
     except ValueError:
         raise Corrupt(f"{store.address}/{ownership.OWNER} is damaged.", reason=Reason.MANIFEST_CORRUPT) from None
-    contents = catalog.read_catalog(store)
     return BundleInfo(
         created=timestamp(datetime.now(UTC)),
         address=store.address,
         endpoint=endpoint,
         owner=owner,
-        manifests=contents.manifests,
+        manifests=list_manifests(store),
         decryptor=DECRYPTOR.read_text(encoding="utf-8"),
     )
 

@@ -7,7 +7,6 @@ import contextlib
 import tempfile
 import time
 from collections.abc import Mapping
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +18,6 @@ from matriarch.backup.sqlite import drill as sqlite_engine
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.kubernetes.cluster import call, poll
-from matriarch.cli.standalone.backups import sqlite_states
 from matriarch.cli.standalone.backups.archive_drill import drill_archive
 from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.terminal import Exit, ProgressNotes, show_result
@@ -33,7 +31,7 @@ from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.kube.client import Kube, Object
 from matriarch.local.outcomes import recording_drill
-from matriarch.local.sqlite_states import newest_state
+from matriarch.local.restore.sqlite import with_later_changes
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.settings.project import Project
 
@@ -108,13 +106,13 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
         store = await asyncio.to_thread(access.open_cluster)
         opened = await asyncio.to_thread(access.find_backup, None, allow_unencrypted=options.allow_unencrypted)
         state = None
-        if opened.body.sqlite is not None and access.backup_id == "latest":
-            newest = (store, opened.manifest)
-            state = await in_thread(lambda: newest_state(newest, sqlite_states.own_history(access)))
-        if state is not None:
-            store = state.store
-            open_base = partial(sqlite_states.open_base, access, state, allow_unencrypted=options.allow_unencrypted)
-            opened = await in_thread(open_base)
+        if opened.body.sqlite is not None:
+            source = await in_thread(
+                lambda: with_later_changes(access, opened, allow_unencrypted=options.allow_unencrypted)
+            )
+            store = source.store
+            opened = source.opened
+            state = source.state
         names = [entry.name for entry in opened.details.databases]
         database = names[0] if len(names) == 1 and not modes.given(context, "database") else options.database
         task = DrillTask(

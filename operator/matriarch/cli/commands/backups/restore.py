@@ -55,7 +55,7 @@ _SECTIONS = {
 def restore(context: typer.Context, options: RestoreOptions) -> None:
     """Restore a backup into your project's database, a cluster, a server, a directory or a SQLite file.
 
-    After `matriarch init`, it needs no options: it asks, then replaces the project's database with the newest backup,
+    After `matriarch init`, it needs no options: it asks, then replaces the project's database with the newest data,
     and keeps the replaced data. Stop the application first.
 
     In Kubernetes, give NAME, --backup, and either --in-place or --as (new cluster). Without Kubernetes, give --store,
@@ -154,9 +154,9 @@ def _restore_from_store(context: typer.Context, options: RestoreOptions, *, is_p
         sqlite.restore(to, options, is_project=is_project)
     else:
         modes.refuse(context, modes.RESTORE_TO)
-        from matriarch.cli.standalone.backups import archive_restore
+        from matriarch.cli.standalone.backups import postgresql_restore
 
-        archive_restore.restore(to, options, is_project=is_project)
+        postgresql_restore.restore(to, options, is_project=is_project)
 
 
 def _parse_labels(application: str) -> dict[str, str]:

@@ -12,14 +12,14 @@ from matriarch.backup.postgresql.continuous.folder import good_bases
 from matriarch.backup.postgresql.drill import run as engine
 from matriarch.backup.postgresql.drill.job_handlers import summarize_drill
 from matriarch.cli.backup_options import DrillOptions
-from matriarch.cli.standalone.backups.archived_server import expected_databases, find_archives, is_in_use
-from matriarch.cli.standalone.backups.repeated_drill import repeat_failed_drills
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.cancellation import in_thread
 from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
 from matriarch.jobs.spec import JobSpec
 from matriarch.local.outcomes import recording_drill
+from matriarch.local.restore.archives import archive_in_use, expected_databases
+from matriarch.local.restore.repeated_drill import repeat_failed_drills
 from matriarch.repository.spec import ClusterIdentity
 
 
@@ -35,10 +35,8 @@ async def drill_archive(
     scratch = (options.folder or Path(tempfile.gettempdir())).absolute()
     await repeat_failed_drills(access, scratch, clock)
     databases = expected_databases(access, named)
-    archives = await in_thread(lambda: find_archives(access, databases))
-    if not archives or not await in_thread(lambda: is_in_use(access, archives[0], databases)):
+    if (archive := await in_thread(lambda: archive_in_use(access, databases))) is None:
         return None
-    archive = archives[0]
     store = access.open_folder(archive.folder)
     (base,) = await in_thread(lambda: good_bases(store, archive.keys, 1))
     task = DrillTask(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC
-from typing import NamedTuple
+from typing import Literal
 
 from matriarch.backup.postgresql.dump.database import translate_errors
 from matriarch.backup.postgresql.load import loader, restore
@@ -20,60 +20,24 @@ from matriarch.cli.terminal import Exit, show, show_json
 from matriarch.common import console
 from matriarch.common.console import note
 from matriarch.common.database_url import sqlite_path
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
-from matriarch.common.workers import map_ahead
-from matriarch.decide.backup.failed_checks import Depth, FailedCheck
+from matriarch.local.listing import BackupState, FolderListing, list_folder, remaining_failure
 from matriarch.repository import manifest_reader, ownership
-from matriarch.repository.catalog import Catalog, Kind
-from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.folders import FolderSummary, summarize
-from matriarch.repository.inventory import (
-    DefectKind,
-    Inspector,
-    StoredBackup,
-)
 from matriarch.repository.manifest import Manifest, OpenedManifest
-from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
-from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
 from matriarch.settings.stores import address
 from matriarch.sql.server import Server, Session
-
-_LABELS = {DefectKind.INCOMPLETE: "incomplete", DefectKind.SUSPECT: "Suspect", DefectKind.NOT_AUTHENTIC: "damaged"}
-
-
-class _State(NamedTuple):
-    """A backup's state in the listing. One that is not `usable` makes the exit code DEGRADED."""
-
-    text: str
-    usable: bool
-
-
-class _FolderListing(NamedTuple):
-    """The backups of one generation."""
-
-    address: str
-    catalog: Catalog
-    states: dict[str, _State]
-    restorable: Restorable
 
 
 def backups(options: StoreOptions) -> None:
     StoreAccess(options).in_each_store(lambda access: _list(access, options))
 
 
-def _read_folder(store: Store, keys: tuple[Kek, ...]) -> _FolderListing:
-    catalog, restorable = read_everything(store, keys)
-    states = dict(
-        map_ahead(lambda backup: (backup.id, _state(store, backup, keys)), restorable.backups, PARALLEL_REQUESTS)
-    )
-    return _FolderListing(store.address, catalog, states, restorable)
-
-
-def _format_table(folder: _FolderListing) -> str:
+def _format_table(folder: FolderListing) -> str:
     manifests = folder.catalog.manifests
     if all(manifest.body.sqlite is not None for manifest in manifests):
         head = ("BACKUP", "FINISHED", "SIZE", "STORED", "ROWS", "DATABASE", "STATE")
@@ -85,9 +49,9 @@ def _format_table(folder: _FolderListing) -> str:
 def _list(access: StoreAccess, options: StoreOptions) -> None:
     as_json = options.as_json
 
-    def work() -> tuple[list[_FolderListing], dict[str, FolderSummary]]:
+    def work() -> tuple[list[FolderListing], dict[str, FolderSummary]]:
         keys = access.keys
-        folders = [_read_folder(store, keys) for store in access.open_generations()]
+        folders = [list_folder(store, keys) for store in access.open_generations()]
         if any(folder.catalog.manifests or folder.catalog.broken for folder in folders):
             return folders, {}
         return folders, summarize(access.open(), ownership.folders(access.open()))
@@ -127,7 +91,7 @@ def _list(access: StoreAccess, options: StoreOptions) -> None:
 
 
 def _listing_json(
-    folders: list[_FolderListing], restorable: Restorable, subfolders: dict[str, FolderSummary]
+    folders: list[FolderListing], restorable: Restorable, subfolders: dict[str, FolderSummary]
 ) -> dict[str, object]:
     listed: list[dict[str, object]] = []
     damaged: list[dict[str, str]] = []
@@ -164,7 +128,7 @@ def _folder_json(folder: str, summary: FolderSummary) -> dict[str, object]:
     }
 
 
-def _sqlite_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
+def _sqlite_row(manifest: Manifest, state: BackupState) -> tuple[str, ...]:
     body = manifest.body
     assert body.sqlite is not None
     database = body.origin.cluster or body.sqlite.path
@@ -179,7 +143,7 @@ def _sqlite_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
     )
 
 
-def _postgresql_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
+def _postgresql_row(manifest: Manifest, state: BackupState) -> tuple[str, ...]:
     body = manifest.body
     return (
         body.name,
@@ -195,29 +159,6 @@ def _postgresql_row(manifest: Manifest, state: _State) -> tuple[str, ...]:
 
 def _type(manifest: Manifest) -> str:
     return "incremental" if manifest.body.parent is not None else manifest.body.kind
-
-
-def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> _State:
-    manifest = backup.manifest
-    if backup.defects:
-        defect = backup.defects[0]
-        label = _LABELS.get(DefectKind.INCOMPLETE if defect.is_inherited else defect.kind)
-        return _State(f"{label}: {defect.text}" if label else defect.text.removeprefix("it "), usable=False)
-    if manifest.body.encryption is None:
-        return _State("complete, unencrypted", usable=True)
-    if not keys:
-        return _State("complete, encrypted", usable=True)
-    if backup.opens and all(key.opens for key in keys):
-        return _State("complete, authentic", usable=True)
-    try:
-        manifest_reader.open_manifest(store, manifest, keys)
-    except Refused as error:
-        return _State(
-            "complete, another key" if error.reason == Reason.WRONG_KEY else f"complete, {error.reason}", usable=True
-        )
-    except Corrupt:
-        return _State("damaged: its manifest is not authentic", usable=False)
-    return _State("complete, authentic", usable=True)
 
 
 def _show_intact(opened: OpenedManifest, ancestors: list[str]) -> None:
@@ -252,7 +193,7 @@ def verify(options: VerifyOptions) -> None:
     store = access.call(access.open_cluster, "looking for backups")
     keys = access.keys
     is_comparison = against is not None and file is None  # Only a logical backup has the hashes of its tables.
-    kind: Kind | None = "logical" if is_comparison and access.backup_id == "latest" else None
+    kind: Literal["logical"] | None = "logical" if is_comparison and access.backup_id == "latest" else None
     opened = access.call(lambda: access.find_backup(kind, allow_unencrypted=not access.encrypts))
 
     ancestors: list[str] = []
@@ -272,7 +213,7 @@ def verify(options: VerifyOptions) -> None:
         access.call(lambda: loader.check_object(store, opened, tracker, stop))
     if against is None and opened.body.sqlite is None:
         restorable = access.call(lambda: read_everything(store, keys)[1], "Checking the WAL")
-    failure = access.call(lambda: _remaining_failure(store, opened))
+    failure = access.call(lambda: remaining_failure(store, opened))
 
     mismatches = {name: messages for name, messages in differences.items() if messages}
     if options.as_json:
@@ -309,12 +250,6 @@ def _tables_json(opened: OpenedManifest) -> list[dict[str, object]]:
     ]
     tables += [{"table": table.name, "rows": table.rows} for table in opened.details.sqlite_tables]
     return tables
-
-
-def _remaining_failure(store: Store, opened: OpenedManifest) -> FailedCheck | None:
-    """Return a failure that reading the backup cannot refute."""
-    failure = Inspector(store, ManifestIndex(store)).inspect(opened.manifest).failure
-    return None if failure is None or failure.depth is Depth.READ else failure
 
 
 async def _compare(server: Server, opened: OpenedManifest, tracker: ProgressTracker) -> dict[str, list[str]]:

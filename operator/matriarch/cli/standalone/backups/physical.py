@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 
@@ -27,7 +27,6 @@ from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import RestoreOptions
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.standalone.backups.archived_server import archive_recent_commits, find_own_archive
 from matriarch.cli.standalone.context import StoreAccess, describe
 from matriarch.cli.terminal import show, show_json
 from matriarch.common.architecture import restore_warnings
@@ -37,12 +36,16 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Target
+from matriarch.local.restore.archives import (
+    archive_recent_commits,
+    find_own_archive,
+    has_later_wal,
+    has_only_logical_backups,
+)
 from matriarch.postgres.lsn import format_lsn, segment_name
-from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Body
-from matriarch.repository.ownership import holds_sqlite
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import Store
 from matriarch.settings.project import Project
@@ -59,12 +62,14 @@ class _Replay:
 
 
 def restore(directory: Path, options: RestoreOptions) -> None:
-    """Restore a physical backup into `directory`. The WAL archive is used only with --wal-archive or a target."""
+    """Restore a physical backup. The WAL archive is used unless it adds nothing, or a backup is named."""
     target = options.recovery_target()
     access = StoreAccess(options, options.max_rate)
     tracker = access.tracker
     reuse = options.reuse
     directory = directory.absolute()
+    if options.backup_id == "latest" and target.kind == "latest" and not options.wal_archive:
+        options = replace(options, wal_archive=access.call(lambda: has_later_wal(access), "reading the WAL archive"))
 
     def restore_files() -> OpenedManifest:
         keys = access.keys
@@ -175,8 +180,7 @@ def _newest_good(
     except Refused as error:
         if error.reason != Reason.BACKUP_NOT_FOUND:
             raise
-        kinds = {manifest.body.kind for manifest in catalog.read_catalog(store).manifests}
-        if kinds == {"logical"} and not holds_sqlite(store):
+        if has_only_logical_backups(store):
             raise Refused(
                 "The store has only logical backups, and point-in-time recovery needs a physical one from before the "
                 "target. Choose a backup from before the target with `matriarch backups`, and restore it with "

@@ -8,14 +8,13 @@ from pathlib import Path
 
 from matriarch.backup.postgresql.continuous.window import has_archive
 from matriarch.backup.postgresql.drill import run as engine
-from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.cancellation import in_thread
-from matriarch.common.console import note, printable, warn
 from matriarch.common.errors import MatriarchError
 from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.spec import JobSpec
+from matriarch.local.restore.sources import Sources
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.generations import list_generations
@@ -32,26 +31,26 @@ class _FailedBase:
     keys: tuple[Kek, ...] = field(repr=False)
 
 
-async def repeat_failed_drills(access: StoreAccess, scratch: Path, clock: engine.Clock) -> None:
+async def repeat_failed_drills(sources: Sources, scratch: Path, clock: engine.Clock) -> None:
     """A drill that passes clears the record. Stop at the first that fails again, since each takes a whole restore."""
-    for spec in access.specs:
+    for spec in await in_thread(lambda: sources.responding):
         try:
-            bases = await in_thread(lambda: list(_failed_bases(access, spec)))  # noqa: B023 - awaited at once
+            bases = await in_thread(lambda: list(_failed_bases(sources, spec)))  # noqa: B023 - awaited at once
         except MatriarchError:  # The drill itself reports a store that does not respond.
             continue
         for base in bases:
             try:
-                await _drill(access, base, scratch, clock)
+                await _drill(sources, base, scratch, clock)
             except MatriarchError as error:
-                access.stop.check()
-                warn(f"{base.name} failed an earlier drill, and has not passed now. {error}")
+                sources.stop.check()
+                sources.warn(f"{base.name} failed an earlier drill, and has not passed now. {error}")
                 break
-            note(printable(f"{base.name} failed an earlier drill, but has passed now, and counts as good again"))
+            sources.note(f"{base.name} failed an earlier drill, but has passed now, and counts as good again")
 
 
-def _failed_bases(access: StoreAccess, spec: StoreSpec) -> Iterator[_FailedBase]:
-    for folder in list_generations(spec, access.open_promptly(spec)):
-        store = access.open_promptly(folder)
+def _failed_bases(sources: Sources, spec: StoreSpec) -> Iterator[_FailedBase]:
+    for folder in list_generations(spec, sources.open_promptly(spec)):
+        store = sources.open_promptly(folder)
         if not any(store.list(catalog.CHECKS)) or not has_archive(store):
             continue
         index = ManifestIndex(store)
@@ -59,7 +58,7 @@ def _failed_bases(access: StoreAccess, spec: StoreSpec) -> Iterator[_FailedBase]
             body = manifest.body
             if body.physical is None or body.origin.cluster is not None:
                 continue
-            keys = () if body.encryption is None and not access.encrypts else access.keys
+            keys = () if body.encryption is None and not sources.encrypts else sources.keys
             backup = Inspector(store, index, keys).inspect(manifest)
             failure = backup.failure
             if failure is None or not failure.depth.includes(Depth.DRILL):
@@ -68,7 +67,7 @@ def _failed_bases(access: StoreAccess, spec: StoreSpec) -> Iterator[_FailedBase]
                 yield _FailedBase(folder, body.name, failure.depth, keys)
 
 
-async def _drill(access: StoreAccess, base: _FailedBase, scratch: Path, clock: engine.Clock) -> None:
+async def _drill(sources: Sources, base: _FailedBase, scratch: Path, clock: engine.Clock) -> None:
     task = DrillTask(
         backup=base.name,
         method="physical",
@@ -79,7 +78,7 @@ async def _drill(access: StoreAccess, base: _FailedBase, scratch: Path, clock: e
     )
     spec = JobSpec(task="drill", cluster=ClusterIdentity(namespace="", name="", uid=""), store=base.folder, drill=task)
     try:
-        await engine.drill(spec, task, access.open_folder(base.folder), base.keys, clock, access.stop)
+        await engine.drill(spec, task, sources.open_folder(base.folder), base.keys, clock, sources.stop)
     finally:  # The times and warnings that the command reports are those of its own drill.
         clock.settle()
         clock.spent.clear()

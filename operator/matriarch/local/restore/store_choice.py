@@ -1,11 +1,10 @@
-"""Choose which of several configured stores a command reads a backup from."""
+"""Choose which of several configured stores a backup is read from."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from matriarch.common.console import note, warn
 from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.repository import catalog
@@ -27,34 +26,40 @@ class _Match:
     good: Manifest | None
 
 
-def choose_store(
-    specs: Sequence[StoreSpec], open_folder: OpenStore, backup_id: str, among: BackupFilter, *, prefer_good: bool
-) -> StoreSpec | None:
-    """Return the store with the newest backup that `backup_id` names, or None if no responding store has one.
+@dataclass(frozen=True, slots=True)
+class StoreChoice:
+    spec: StoreSpec | None
+    """None if no store has the backup."""
+    address: str  # of the backup's folder
+    warnings: list[str]
 
-    With `prefer_good`, it is the store with the newest good one. Commands that check or delete a backup turn that off.
-    """
+
+def choose_store(
+    specs: Sequence[StoreSpec], open_folder: OpenStore, backup_id: str, among: BackupFilter, prefer_good: bool
+) -> StoreChoice:
+    """Choose the store with the newest backup that `backup_id` names, or with `prefer_good` the newest good one."""
     matches = []
+    warnings = []
     for spec in specs:
         try:
             matches.append(_find(spec, open_folder, backup_id, among))
         except MatriarchError as error:
             if getattr(error, "reason", "") != Reason.BACKUP_NOT_FOUND:
-                warn(f"A store is skipped: {error}")
+                warnings.append(f"A store is skipped: {error}")
     if not matches:
-        return None
+        return StoreChoice(None, "", warnings)
     matches.sort(key=lambda match: match.backup.manifest.body.finished, reverse=True)
     chosen = matches[0]
     if prefer_good:
         chosen = max(matches, key=lambda match: match.good.body.finished if match.good else "")
-    for skipped in matches[: matches.index(chosen)]:
-        warn(f"{skipped.address} is skipped, although it may have later writes. {skipped.backup.problem}")
-    note(f"reading from {chosen.address}")
-    return chosen.spec
+    skipped = matches[: matches.index(chosen)]
+    warnings += [
+        f"{each.address} is skipped, although it may have later writes. {each.backup.problem}" for each in skipped
+    ]
+    return StoreChoice(chosen.spec, chosen.address, warnings)
 
 
 def _find(spec: StoreSpec, open_folder: OpenStore, backup_id: str, among: BackupFilter) -> _Match:
-    open_folder(spec).check()
     store = open_folder(spec.below(locate(spec, open_folder, backup_id, among) or ""))
     manifest = catalog.find(store, backup_id, among=among)
     index = ManifestIndex(store)

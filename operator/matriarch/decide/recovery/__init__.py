@@ -1,0 +1,1 @@
+"""The recovery model: what the stores can restore, and what follows from that."""
