@@ -210,7 +210,7 @@ def schema_became_unreadable(project):
     project.set(f'DATABASE_URL="{project.server.url("shop", "owner")}"')
     project.init()
     project.sql("REVOKE SELECT ON billing.invoice FROM owner")
-    run("backup")
+    run("backup", code=1)
 
 
 def disk_is_not_mounted(project):
@@ -258,7 +258,7 @@ STATES = [
     State(only_another_application_is_backed_up, POSTGRESQL, faulty("BackupHealthy/NoBackup", is_recoverable=False)),
     State(key_replaced, BOTH, faulty("BackupHealthy/WrongKey", is_recoverable=False)),
     State(key_replaced_and_backed_up, SQLITE, faulty("BackupKeysPresent/EarlierKeyMissing", status_code=0)),
-    State(store_emptied, SQLITE, faulty("BackupHealthy/NoBackup", is_recoverable=False)),
+    State(store_emptied, SQLITE, faulty("BackupHealthy/NoBackup", "StoreIntact/BackupsLost", is_recoverable=False)),
     State(credentials_changed, POSTGRESQL, faulty("BackupHealthy/StoreUnavailable", is_recoverable=False)),
     State(one_of_two_stores_unreachable, SQLITE, faulty("BackupHealthy/StoreUnavailable")),
     State(newest_backup_deleted, POSTGRESQL, faulty("BackupHealthy/StoreDamaged"), restores_first_backup=True),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import re
 import resource
 import secrets
 from dataclasses import replace
@@ -129,6 +130,23 @@ def expire(world: World, rule: str) -> None:
     if rule == "newest":
         world.window_since = max(world.window_since, world.now())
         world.is_disturbed = True
+
+
+def acknowledge_loss(world: World) -> None:
+    """Set what `status` advises, until it lists no loss. Each store has a message of its own."""
+    machine = world.machine
+    for _ in machine.stores:
+        if losses := _reported_losses(world):
+            machine.acknowledged = re.findall(r"MATRIARCH_ACKNOWLEDGED=(\S+)", losses[0])[0]
+            machine.write_settings()
+            world.damage.must_be_reported = False
+    if losses := _reported_losses(world):
+        world.report(Law.COMMANDS_WORK, "an acknowledged loss is still reported", losses[0])
+
+
+def _reported_losses(world: World) -> list[str]:
+    problems = read_statement(world.machine).problems
+    return [problem["message"] for problem in problems if problem["reason"] == "BackupsLost"]
 
 
 def rotate_key(world: World) -> None:

@@ -18,6 +18,7 @@ _BOTH = {
     "expire policy": 7,
     "expire newest": 1,
     "rotate_key": 2,
+    "acknowledge_loss": 2,
     "look verify|drill|doctor|drill_without_space": 4,
     "restore command latest|time|backup place|table": 6,
     "restore command backup copy": 1,  # Law 1 makes the other copies.

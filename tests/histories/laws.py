@@ -130,7 +130,7 @@ def looking_is_harmless(world: World) -> Iterator[None]:
     if database.access() != access:
         world.report(Law.LOOKING_IS_HARMLESS, "access to the database has changed", f"{access} to {database.access()}")
     for problem in world.statement.problems:
-        if problem["reason"] == "StoreDamaged" and not world.damage.injected:
+        if problem["reason"] in ("StoreDamaged", "BackupsLost") and not world.damage.injected:
             world.report(Law.LOOKING_IS_HARMLESS, "a sound backup is condemned", str(problem))
 
 

@@ -32,6 +32,7 @@ class Machine:
         self.top = top
         self.clock = Clock(top)
         self.key = secrets.token_hex(32)
+        self.acknowledged = ""
         self.serve: Serve | None = None
         self.stores: dict[str, Folder | Bucket] = {}
         self._checkout = checkout
@@ -74,6 +75,7 @@ class Machine:
             "DATABASE_URL": self.database.url,
             "MATRIARCH_MIGRATIONS": "migrations",
             "MATRIARCH_TOOL": "sql",
+            "MATRIARCH_ACKNOWLEDGED": self.acknowledged,
             "BACKUP_ENCRYPTION_KEY": self.key,
             "BACKUP_CONTINUOUS": "true",
             "BACKUP_RETENTION_DAYS": self.history.retention_days,

@@ -10,12 +10,15 @@ import pytest
 
 from matriarch.backup.sqlite.pages import scan, shipper
 from matriarch.backup.sqlite.pages.states import is_good_base, restorable_until
+from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
+from matriarch.common.progress import ProgressTracker
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.verification import Verifier
 from matriarch.repository import expire
 from matriarch.repository.crypto.keys import Kek, PrivateKey
 from matriarch.repository.manifest_index import ManifestIndex
-from matriarch.repository.spec import Retention
+from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from tests.sqlite.pages import (
     CountingStore,
     after_last_state,
@@ -375,6 +378,18 @@ def test_chain_is_deleted_with_its_base(project, started):
     expire.retain(project.store, [project.key], Retention(count=1), None)
     assert {file.parts[-3] for file in change_sets(project)} == {newer.body.id}
     assert dump(restore_state(project)) == dump(project.database)
+
+
+def test_verification_downloads_the_manifest_of_a_base_at_most_twice(project, started, monkeypatch):
+    write_and_ship(project, started, INSERT)
+    (key,) = ManifestIndex(project.store).keys
+    reads = []
+    get = project.store.get
+    monkeypatch.setattr(project.store, "get", lambda name: reads.append(name) or get(name))
+    verifier = Verifier((project.key,), False, ProgressTracker(), StopFlag())
+    verifier.verify_store(StoreSpec(local=LocalStore(path=project.store.address)), lambda _: project.store)
+    assert verifier.results[0].chains
+    assert reads.count(key) == 2
 
 
 def test_deleted_base_is_replaced_by_an_older_one(project, started):

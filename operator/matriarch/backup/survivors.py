@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection
 from dataclasses import dataclass, replace
+from functools import partial
 
 from matriarch.backup.postgresql.verify import verify_backup
 from matriarch.backup.sqlite import restore
@@ -21,7 +22,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.repository import manifest_reader
 from matriarch.repository.catalog import BackupFilter, every_backup
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import Inventory, read_inventory
+from matriarch.repository.inventory import Inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
@@ -49,13 +50,23 @@ def checked_retention(
     among: BackupFilter = every_backup,
 ) -> Retention:
     """Return the rules, with the damaged backups among those that remain when `expired` are deleted."""
-    survivors = _read_survivors(store, inventory, expired, keys, tracker, stop, among)
-    unrestorable = (*rules.unrestorable, *survivors.unreadable)
-    return replace(rules, unrestorable=unrestorable, pinned=(*rules.pinned, *survivors.last_consistent))
+    # A logical backup is no substitute for a base backup, so an intact one of the same method must remain.
+    for method in {manifest.body.kind for manifest in inventory.catalog.manifests if manifest.body.id in expired}:
+        tracker.step("Reading a backup that remains")
+        same_method = partial(_has_method, method, among)
+        survivors = _read_survivors(store, inventory, expired, keys, tracker, stop, same_method)
+        unrestorable = (*rules.unrestorable, *survivors.unreadable)
+        rules = replace(rules, unrestorable=unrestorable, pinned=(*rules.pinned, *survivors.last_consistent))
+    return rules
+
+
+def _has_method(method: str, among: BackupFilter, store: Store, manifest: Manifest) -> bool:
+    return manifest.body.kind == method and among(store, manifest)
 
 
 def find_damaged_survivors(
     store: Store,
+    inventory: Inventory,
     to_delete: Collection[str],
     keys: tuple[Kek, ...],
     tracker: ProgressTracker,
@@ -63,7 +74,7 @@ def find_damaged_survivors(
     among: BackupFilter = every_backup,
 ) -> tuple[str, ...]:
     """Return the IDs of the remaining backups that are no substitute for the deleted ones."""
-    survivors = _read_survivors(store, read_inventory(store, keys), to_delete, keys, tracker, stop, among)
+    survivors = _read_survivors(store, inventory, to_delete, keys, tracker, stop, among)
     return survivors.unreadable + (survivors.inconsistent if survivors.last_consistent else ())
 
 

@@ -56,6 +56,7 @@ class Reason(enum.StrEnum):
     TARGET_OPEN = "TargetOpen"
     NO_ROOM = "NoRoom"  # the target's volume is or would become full; the target is unchanged
     SUSPECT = "Suspect"  # a physical backup that found corrupt pages when it was taken
+    BACKUP_PINNED = "BackupPinned"  # a pinned backup cannot be deleted
     LAST_GOOD_BACKUP = "LastGoodBackup"  # the last good backup cannot be deleted
     TARGET_TOO_EARLY = "TargetTooEarly"  # the recovery target is before the end of the backup
     TARGET_TOO_LATE = "TargetTooLate"  # the recovery target is after the newest archived WAL

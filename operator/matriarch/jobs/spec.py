@@ -72,6 +72,10 @@ class ProbeTask(Record, kw_only=True):
     outage: int = 20  # seconds for which an unavailable store is retried
 
 
+PINS_VARIABLE = "MATRIARCH_PINS"
+"""A maintenance Job's JSON list of the pinned backups. An image of 0.7 would refuse it in the payload."""
+
+
 class MaintenanceTask(Record, kw_only=True):
     """Compare a store with its expected contents.
 

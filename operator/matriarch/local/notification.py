@@ -34,6 +34,7 @@ class BackupReport:
     name: str
     is_complete: bool = True
     is_emptied: bool = False
+    has_new_omission: bool = False
     is_test: bool = False
     backup_id: str | None = None
     failed_stores: list[str] = field(default_factory=list)
@@ -44,7 +45,7 @@ class BackupReport:
 
     @property
     def ok(self) -> bool:
-        return self.is_complete and not self.is_emptied and not self._is_useless
+        return self.is_complete and not (self.is_emptied or self.has_new_omission or self._is_useless)
 
     @property
     def _is_useless(self) -> bool:

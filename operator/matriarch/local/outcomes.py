@@ -36,6 +36,8 @@ class LastDrill(Document):
     reason: str | None = None
     """Set if the latest drill failed."""
     message: str = ""
+    passed_backup: str | None = None
+    """The name of the backup that the last success restored."""
 
 
 def record_failed_backup(url: str, stores: Sequence[str], message: str) -> None:
@@ -82,11 +84,15 @@ def recording_drill(url: str | None, backup: str) -> Iterator[None]:
             is_in_data = isinstance(error, Corrupt) and error.blame != "machine"
             if not is_in_data and reason != Reason.QUERY_FAILED:
                 reason = "DrillNotCompleted"
-            drill = LastDrill(last_drill(url).passed_at, reason, f"The drill of {backup} failed: {error}")
+            earlier = last_drill(url)
+            drill = LastDrill(
+                earlier.passed_at, reason, f"The drill of {backup} failed: {error}", earlier.passed_backup
+            )
             last_results.save(url, _DRILL, msgspec.to_builtins(drill))
         raise
     if url is not None:
-        last_results.save(url, _DRILL, msgspec.to_builtins(LastDrill(datetime.now(UTC).isoformat())))
+        drill = LastDrill(datetime.now(UTC).isoformat(), passed_backup=backup)
+        last_results.save(url, _DRILL, msgspec.to_builtins(drill))
 
 
 def load_result(url: str, name: str, kind: type[T]) -> T | None:

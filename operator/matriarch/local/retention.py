@@ -21,14 +21,18 @@ from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker
 from matriarch.decide.backup.retention import NOTHING_TO_DELETE
 from matriarch.decide.backup.wal_retention import ExpiryAction, WalRetentionStep
+from matriarch.local.health.loss_watch import LossWatch, describe_losses
+from matriarch.local.ownership.backups import Subject, own_backups
 from matriarch.repository import catalog, expire, ownership
 from matriarch.repository.catalog import BackupFilter, every_backup
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.emptied import read_tags
+from matriarch.repository.history import merge
 from matriarch.repository.inventory import Inventory, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
+from matriarch.settings.acknowledged import is_acknowledged_now
 
 MAX_DELETIONS = expire.MAX_DELETIONS
 _PHYSICAL = frozenset[str]()  # the kind of physical backups, which hold the whole server
@@ -45,6 +49,8 @@ class Request:
     rules: Retention
     select_own: SelectOwn = lambda _store, _manifests: every_backup
     other_generations: Sequence[Store] = ()
+    losses: LossWatch | None = None
+    """Nothing is deleted while it finds a loss that no user has acknowledged."""
     replaced_rules: Retention | None = None
     """The project's policy, if `rules` replace it for this run."""
 
@@ -64,6 +70,7 @@ class Outcome:
     kept: int
     frozen: str | None
     """Why no backup could be deleted."""
+    has_loss: bool = False
     against_policy: int = 0
     """How many of the deleted backups `replaced_rules` would have kept."""
     wal: WalExpiry | None = None
@@ -90,13 +97,26 @@ def for_base_backups(policy: Retention) -> Retention:
     return Retention(days=policy.days, window_days=policy.window_days, schedule=BASE_SCHEDULE)
 
 
+def select_in_named_store(
+    subject: Subject, keys: tuple[Kek, ...], store: Store, manifests: Sequence[Manifest]
+) -> BackupFilter:
+    """For --store in a project. If that store has none of the project's backups, the user means those that it has."""
+    own = own_backups(subject, keys)
+    own.learn(merge([(store, manifests)]), completely=True)
+    return own.may_expire if any(own.includes(store, manifest) for manifest in manifests) else every_backup
+
+
 def apply_retention(request: Request, tracker: ProgressTracker, stop: StopFlag) -> Outcome:
     """Blocks. Without a rule every backup stays, and only the WAL from before all of them expires."""
     store = request.store
     rules = request.rules
-    if not rules.dry_run:
-        catalog.sweep(store)
     inventory = read_inventory(store, request.keys)
+    if request.losses is not None:
+        losses = request.losses.check({store.address: inventory.catalog})
+        if message := describe_losses(request.losses.address, losses):
+            return Outcome(deleted=(), kept=len(inventory.backups), frozen=message, has_loss=True)
+    if not rules.dry_run:
+        catalog.sweep(store, known=inventory.catalog)
     outcome = _expire_backups(request, inventory, tracker, stop)
 
     # The WAL belongs to the base backups, and not to a schedule of logical ones.
@@ -117,27 +137,27 @@ def _expire_backups(request: Request, inventory: Inventory, tracker: ProgressTra
     rules = request.rules
     manifests = inventory.catalog.manifests
     among = request.select_own(store, manifests)
-    plan = expire.plan(store, inventory, rules, among=among)
+    make_plan = partial(expire.plan, store, inventory, among=among, is_accepted=is_acknowledged_now)
+    plan = make_plan(rules)
     if plan.delete and rules.schedule is None:
         rules = replace(rules, pinned=_newest_of_each_kind(request, inventory, among))
-        plan = expire.plan(store, inventory, rules, among=among)
+        plan = make_plan(rules)
 
     deleted = plan.delete
     frozen = plan.frozen
     if not rules.dry_run:
-        # A logical backup is no substitute for a base backup, so an intact one of the same method must remain.
-        for method in {manifest.body.kind for manifest in manifests if manifest.body.id in plan.delete}:
-            tracker.step("Reading a backup that remains")
-            same_method = partial(_has_method, method, among)
-            rules = checked_retention(store, inventory, rules, plan.delete, keys, tracker, stop, same_method)
+        rules = checked_retention(store, inventory, rules, plan.delete, keys, tracker, stop, among)
         # That read can take long, so a deletion rests on a new inventory.
-        expired = expire.retain(store, keys, rules, None, among=among, inventory=None if plan.delete else inventory)
+        current = None if plan.delete else inventory
+        expired = expire.retain(
+            store, keys, rules, None, among=among, inventory=current, is_accepted=is_acknowledged_now
+        )
         deleted = expired.deleted
         frozen = expired.frozen
 
     against_policy = 0
     if deleted and request.replaced_rules is not None:
-        usual = expire.plan(store, inventory, request.replaced_rules, among=among)
+        usual = make_plan(request.replaced_rules)
         against_policy = len(usual.keep.keys() & deleted)
     files = {manifest.body.id: manifest.body.file for manifest in manifests}
     return Outcome(
@@ -146,10 +166,6 @@ def _expire_backups(request: Request, inventory: Inventory, tracker: ProgressTra
         frozen=frozen,
         against_policy=against_policy,
     )
-
-
-def _has_method(method: str, among: BackupFilter, store: Store, manifest: Manifest) -> bool:
-    return manifest.body.kind == method and among(store, manifest)
 
 
 def _expire_wal(request: Request) -> WalExpiry:

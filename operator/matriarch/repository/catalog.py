@@ -27,10 +27,12 @@ from matriarch.repository.stores.base import ObjectExists, Store, delete_all
 
 DATA = ("logical", "physical")  # folders that hold data objects
 CHECKS = "checks"  # see `failed_checks.py`
+PINS = "pins.json"  # see `pins.py`
 # The keys and folders that are always written in a single request. Any other unfinished upload may still be running,
 # and may belong to another program or to a repository in a nested prefix.
 RECORDS = (
     "owner.json",
+    PINS,
     "probe:",  # a local directory's test of file names
     f"{CHECKS}/",
     "expire/",
@@ -75,6 +77,10 @@ class Catalog:
     @cached_property
     def _by_id(self) -> dict[str, Manifest]:
         return {m.body.id: m for m in self.manifests}
+
+    @cached_property
+    def keys(self) -> frozenset[str]:
+        return frozenset(m.key for m in self.manifests)
 
     def get(self, backup_id: str) -> Manifest | None:
         return self._by_id.get(backup_id)
@@ -175,6 +181,30 @@ def find(store: Store, selector: str, kind: Kind | None = None, among: BackupFil
             reason=Reason.BAD_SPEC,
         )
     return load_full_manifest(store, manifest)
+
+
+def find_all(
+    store: Store, known: Catalog, selectors: Iterable[str], among: BackupFilter = every_backup
+) -> dict[str, Manifest]:
+    """Like `find`, by ID. An exact name or ID in `known` costs no request."""
+    ids = Counter(manifest.body.id for manifest in known.manifests) + Counter(broken.id for broken in known.broken)
+    exact = {
+        name: manifest
+        for manifest in known.manifests
+        if ids[manifest.body.id] == 1
+        for name in (manifest.body.id, manifest.body.name, manifest.body.file)
+    }
+    manifests = (exact.get(selector) or find(store, selector, among=among).light for selector in selectors)
+    return {manifest.body.id: manifest for manifest in manifests}
+
+
+def unknown_manifests(store: Store, known: Catalog | None) -> list[str]:
+    """Return the keys of the manifests that `known` lacks or could not read. This lists only the newest ones."""
+    if known is None:
+        return [entry.key for entry in store.list("manifests")]
+    start = max(0, known.newest_sequence - NEIGHBORS)  # A backup can complete after one with a higher number.
+    listed = {entry.key for entry in store.list("manifests", after=f"manifests/{start:010d}")}
+    return sorted(listed.union(broken.key for broken in known.broken) - known.keys)
 
 
 def without_wrong_dates(newest_first: Sequence[Manifest]) -> list[Manifest]:
@@ -284,12 +314,14 @@ def tombstone_key(manifest: Manifest) -> str:
     return f"tombstones/{manifest.key.rpartition('/')[2]}"
 
 
-def delete_backup(store: Store, manifest: Manifest, recheck: Callable[[], None] | None = None) -> None:
+def delete_backup(
+    store: Store, manifest: Manifest, recheck: Callable[[], None] | None = None, known: Catalog | None = None
+) -> None:
     """Write a tombstone, then delete the manifest, then the data. An interruption never leaves a partial backup.
 
     `recheck` is called once the tombstone exists. If it raises Refused, the tombstone is removed and the backup stays.
     Added key slots are never deleted: they are tiny, and a manifest could name those of another backup or of the
-    archive.
+    archive. A recent catalog in `known` saves a listing of all manifests.
     """
     tombstone = tombstone_key(manifest)
     with contextlib.suppress(ObjectExists):  # written by an earlier attempt
@@ -301,7 +333,8 @@ def delete_backup(store: Store, manifest: Manifest, recheck: Callable[[], None] 
             store.delete(tombstone)
             raise
     store.delete(manifest.key)
-    if any(e.key.endswith(f"-{manifest.body.id}.json") for e in store.list("manifests")):
+    others = {*unknown_manifests(store, known), *(known.keys if known else ())} - {manifest.key}
+    if any(store.size(key) is not None for key in others if id_in_key(key) == manifest.body.id):
         return  # another manifest has the same ID; the data is deleted with the last one
     store.delete(manifest.body.object.path)
     if manifest.body.sqlite is not None:
@@ -338,7 +371,7 @@ def _may_have_leftovers(store: Store) -> bool:
     return bool(without_manifest) or any(store.unfinished())
 
 
-def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[str]:
+def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None, known: Catalog | None = None) -> list[str]:
     """Delete the leftovers of failed backups and return their keys.
 
     A leftover is an unfinished upload, or an object under logical/ or physical/, that no manifest refers to. If its
@@ -347,7 +380,7 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
     deleted while a manifest is broken.
 
     `lacks` reports whether the store has lost manifests. Their data would look like leftovers, so nothing is deleted
-    then. Without `lacks`, nothing is deleted by age alone.
+    then. Without `lacks`, nothing is deleted by age alone. `known` is a catalog that the caller has just read.
     """
     now = store.now()
     marker_ages = {
@@ -356,7 +389,7 @@ def sweep(store: Store, lacks: Callable[[Catalog], bool] | None = None) -> list[
     if not marker_ages and not _may_have_leftovers(store):
         return []
     # A large backup has tens of thousands of objects, so keep only the unreferenced ones in memory.
-    catalog = read_catalog(store)
+    catalog = known or read_catalog(store)
     referenced = _referenced_keys(catalog)
     objects = [e for folder in DATA for e in store.list(folder) if not _is_referenced(referenced, e.key)]
     uploads = list(store.unfinished())

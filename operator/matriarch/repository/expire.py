@@ -21,6 +21,8 @@ from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import DefectKind, Inventory, StoredBackup, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import BrokenManifest
+from matriarch.repository.omissions import IsAccepted, nothing_accepted, open_omissions
+from matriarch.repository.pins import read_pins
 from matriarch.repository.spec import ClusterIdentity, Retention
 from matriarch.repository.stores.base import Store
 
@@ -65,9 +67,26 @@ def _facts(store_catalog: Catalog, backups: Iterable[StoredBackup], rules: Reten
     return facts
 
 
-def plan(store: Store, inventory: Inventory, rules: Retention, *, among: BackupFilter = every_backup) -> RetentionPlan:
-    facts = _facts(inventory.catalog, _select(store, inventory.backups, among), rules)
-    return _plan(store, inventory.catalog, facts, rules, store.now(), "")
+def _with_protected(
+    store: Store, backups: Iterable[StoredBackup], rules: Retention, is_accepted: IsAccepted, uid: str = ""
+) -> Retention:
+    """Add what every kind of expiry keeps. A cluster's own Job gets newer pins than those in the store."""
+    last_complete = [omission.last_complete for omission in open_omissions(backups, is_accepted)]
+    return replace(rules, pinned=(*rules.pinned, *last_complete, *(() if uid else read_pins(store))))
+
+
+def plan(
+    store: Store,
+    inventory: Inventory,
+    rules: Retention,
+    uid: str = "",
+    *,
+    among: BackupFilter = every_backup,
+    is_accepted: IsAccepted = nothing_accepted,
+) -> RetentionPlan:
+    backups = _select(store, inventory.backups, among)
+    facts = _facts(inventory.catalog, backups, _with_protected(store, backups, rules, is_accepted, uid))
+    return _plan(store, inventory.catalog, facts, rules, store.now(), uid)
 
 
 def _select(store: Store, backups: Iterable[StoredBackup], among: BackupFilter) -> list[StoredBackup]:
@@ -128,6 +147,7 @@ def retain(
     deleted: list[str] | None = None,
     among: BackupFilter = every_backup,
     inventory: Inventory | None = None,
+    is_accepted: IsAccepted = nothing_accepted,
 ) -> Expired:
     """Mark expired backups, and delete up to MAX_DELETIONS of those whose grace period has passed.
 
@@ -145,7 +165,8 @@ def retain(
     # Use the store's clock. A wrong local clock could expire every backup at once.
     now = store.now()
     backups = _select(store, inventory.backups, among)
-    planned = _plan(store, store_catalog, _facts(store_catalog, backups, rules), rules, now, uid)
+    facts = _facts(store_catalog, backups, _with_protected(store, backups, rules, is_accepted, uid))
+    planned = _plan(store, store_catalog, facts, rules, now, uid)
     by_id = {m.body.id: m for m in store_catalog.manifests}
     deleted = [] if deleted is None else deleted
     refusal = None
@@ -160,7 +181,7 @@ def retain(
         store.put(_mark_key(rules, backup_id), canonical({"backup": backup_id, "announced": names.timestamp(now)}))
     for backup_id in expiry.delete[:MAX_DELETIONS]:
         try:
-            lineage.delete(store, by_id[backup_id], _unrelated_manifests(store_catalog, backup_id))
+            lineage.delete(store, by_id[backup_id], store_catalog)
         except Refused as error:
             if error.reason != Reason.NEEDED_BY_INCREMENT:
                 raise
@@ -195,16 +216,22 @@ def _expiry_times(store: Store, rules: Retention) -> dict[str, datetime]:
     return {e.key.rpartition("/")[2].removesuffix(".json"): e.modified for e in store.list(folder)}
 
 
-def _unrelated_manifests(store_catalog: Catalog, backup_id: str) -> frozenset[str]:
-    """Return the keys of manifests that do not have this backup as their parent and need not be read again."""
-    return frozenset(m.key for m in store_catalog.manifests if m.body.parent != backup_id)
-
-
 def _best_backups(facts: list[BackupFact]) -> list[BackupFact]:
     """Return the good backups, preferring those without a failed check, and among them those that a key opens."""
     good = [backup for backup in facts if backup.good]
     candidates = [backup for backup in good if not backup.failed] or good
     return [backup for backup in candidates if backup.opened] or candidates
+
+
+def _refuse_pinned(store: Store, chosen: Iterable[Manifest]) -> None:
+    pinned = read_pins(store)
+    for body in (manifest.body for manifest in chosen):
+        if body.id in pinned or body.resource in pinned:
+            raise Refused(
+                f"{body.name} is pinned. Remove the label matriarch.dev/pinned from its Backup, and wait for the next "
+                f"check of the store. If the cluster is gone, delete {catalog.PINS} in {store.address}.",
+                reason=Reason.BACKUP_PINNED,
+            )
 
 
 def delete(
@@ -215,22 +242,31 @@ def delete(
     allow_last_good: bool,
     damaged: tuple[str, ...] = (),
     among: BackupFilter = every_backup,
+    is_accepted: IsAccepted = nothing_accepted,
 ) -> tuple[str, ...]:
     """Delete the named backups and return their IDs. `damaged` has the IDs of backups that the caller found damaged.
 
-    Before deleting anything, raises Refused with LastGoodBackup if no good backup would remain, or with
-    NeededByIncrement if a remaining backup depends on a named one.
+    Before deleting anything, raises Refused with BackupPinned, with LastGoodBackup if no good and complete backup
+    would remain, or with NeededByIncrement if a remaining backup depends on a named one.
     """
     inventory = read_inventory(store, keys)
     store_catalog = inventory.catalog
-    chosen = {m.body.id: m for m in (catalog.find(store, name) for name in selectors)}
-    facts = _facts(store_catalog, _select(store, inventory.backups, among), Retention(unrestorable=damaged))
-    best = _best_backups(facts)
+    chosen = catalog.find_all(store, store_catalog, selectors)
+    _refuse_pinned(store, chosen.values())
+    backups = _select(store, inventory.backups, among)
+    best = _best_backups(_facts(store_catalog, backups, Retention(unrestorable=damaged)))
     if not allow_last_good and best and all(backup.id in chosen for backup in best):
         raise Refused(
             "No good backup would be left; make a new one first, or explicitly allow deleting the last good backup.",
             reason=Reason.LAST_GOOD_BACKUP,
         )
+    for omission in () if allow_last_good else open_omissions(backups, is_accepted):
+        if omission.last_complete in chosen:
+            raise Refused(
+                f"The backups after {chosen[omission.last_complete].body.name} omit the schema {omission.schema}; make "
+                "a complete one first, or explicitly allow deleting the last good backup.",
+                reason=Reason.LAST_GOOD_BACKUP,
+            )
     parents = store_catalog.parents
     for manifest in store_catalog.manifests:
         if manifest.body.id not in chosen and (parent := parents[manifest.body.id]) in chosen:
@@ -240,5 +276,5 @@ def delete(
             )
     ordered = lineage.deletion_order(chosen, store_catalog)
     for backup_id in ordered:
-        lineage.delete(store, chosen[backup_id], _unrelated_manifests(store_catalog, backup_id))
+        lineage.delete(store, chosen[backup_id], store_catalog)
     return ordered

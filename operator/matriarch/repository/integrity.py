@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable
+from dataclasses import replace
 from itertools import pairwise
 
 from matriarch.common.workers import map_ahead
 from matriarch.decide.backup import integrity
-from matriarch.decide.backup.integrity import ExpectedContents, KnownBackup, Link, StoreContents
+from matriarch.decide.backup.integrity import ExpectedContents, KnownBackup, Link, Missing, StoreContents
 from matriarch.repository import ownership
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.spec import ExpectedStore, KnownManifest
@@ -19,6 +20,21 @@ def find_losses(
     store: Store, backups: Catalog, expected: ExpectedStore, has_segment: Callable[[str], bool] | None = None
 ) -> tuple[str, ...]:
     """Return one message per loss. Without `has_segment`, the WAL archive is not checked."""
+    expected_contents, holdings = _gather(store, backups, expected)
+    holdings = replace(
+        holdings,
+        owned=store.get(ownership.OWNER) is not None,
+        wal=None if has_segment is None else frozenset(filter(has_segment, [expected.wal or ""])),
+    )
+    return integrity.describe_losses(expected_contents, holdings)
+
+
+def find_missing(store: Store, backups: Catalog, expected: ExpectedStore) -> list[Missing]:
+    """Like `find_losses`, for the manifests alone."""
+    return list(integrity.find_missing(*_gather(store, backups, expected)))
+
+
+def _gather(store: Store, backups: Catalog, expected: ExpectedStore) -> tuple[ExpectedContents, StoreContents]:
     # An unreadable manifest is damaged, not lost, and says nothing about others. It already blocks deletion.
     damaged = {b.id for b in backups.broken}
     head = expected.head
@@ -29,13 +45,8 @@ def find_losses(
         accepted=backups.newest_sequence if damaged else expected.accepted,
     )
     stored_links = links(backups)
-    holdings = StoreContents(
-        owned=store.get(ownership.OWNER) is not None,
-        there=stored_links,
-        buried=_read_tombstones(store, stored_links, expected_contents),
-        wal=None if has_segment is None else frozenset(filter(has_segment, [expected.wal or ""])),
-    )
-    return integrity.describe_losses(expected_contents, holdings)
+    buried = _read_tombstones(store, stored_links, expected_contents)
+    return expected_contents, StoreContents(owned=True, there=stored_links, buried=buried)
 
 
 def make_loss_check(store: Store, expected: ExpectedStore | None) -> Callable[[Catalog], bool] | None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
@@ -77,23 +77,24 @@ def is_parent_intact(store: Store, parent: Manifest) -> bool:
     return raw is not None and hashlib.sha256(raw).hexdigest() == parent.sha256 and not is_being_deleted(store, parent)
 
 
-def find_dependent(store: Store, backup: str, seen: Container[str] = ()) -> str | None:
+def find_dependent(store: Store, backup: str, known: Catalog | None = None) -> str | None:
     """Return the key of a marker or manifest whose parent is `backup`, or None.
 
-    Manifests in `seen` are skipped. An unreadable manifest counts as a child.
+    Of the manifests in `known`, only its children are read again. An unreadable manifest counts as a child.
     """
     now = store.now()
     for entry in list(store.list("running")):
         if now - entry.modified <= catalog.STALE_AFTER and _parent_named_in(store.get(entry.key)) == backup:
             return entry.key
-    for entry in list(store.list("manifests")):
-        if entry.key in seen or (raw := store.get(entry.key)) is None:
+    children = [manifest.key for manifest in known.manifests if manifest.body.parent == backup] if known else []
+    for key in children + catalog.unknown_manifests(store, known):
+        if (raw := store.get(key)) is None:
             continue
         try:
-            if FullManifest.parse(raw, where=entry.key).body.parent == backup:
-                return entry.key
+            if FullManifest.parse(raw, where=key).body.parent == backup:
+                return key
         except (Corrupt, Refused):
-            return entry.key
+            return key
     return None
 
 
@@ -104,17 +105,17 @@ def _parent_named_in(marker: bytes | None) -> str | None:
         return None
 
 
-def delete(store: Store, manifest: Manifest, seen: Container[str] = ()) -> None:
+def delete(store: Store, manifest: Manifest, known: Catalog | None = None) -> None:
     """Delete a backup. If another depends on it, change nothing and raise Refused (NeededByIncrement)."""
 
     def recheck() -> None:
-        if (who := find_dependent(store, manifest.body.id, seen)) is not None:
+        if (who := find_dependent(store, manifest.body.id, known)) is not None:
             raise Refused(
                 f"Cannot delete {manifest.body.name}: {who} depends on it. Delete its incremental backups first.",
                 reason=Reason.NEEDED_BY_INCREMENT,
             )
 
-    catalog.delete_backup(store, manifest, recheck if manifest.body.kind == "physical" else None)
+    catalog.delete_backup(store, manifest, recheck if manifest.body.kind == "physical" else None, known)
 
 
 def deletion_order(ids: Iterable[str], backups: Catalog) -> tuple[str, ...]:

@@ -209,10 +209,10 @@ class Backups:
         operation.emptied = operation.emptied or describe_problem(contents.emptying, datetime.now(UTC))
         policy = self._settings.backups
         if operation.is_scheduled:
-            await self._apply_retention(transfer, replace(policy.retention, schedule=SCHEDULE))
+            await self._apply_retention(store, transfer, replace(policy.retention, schedule=SCHEDULE))
         if task.schedule and any(manifest.body.schedule == ANONYMOUS for manifest in contents.manifests):
             rules = replace(policy.retention, weekly=None, monthly=None, yearly=None, schedule=ANONYMOUS)
-            await self._apply_retention(transfer, rules)
+            await self._apply_retention(store, transfer, rules)
         messages = [f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings]
         if operation.is_anonymous:
             days = counted(policy.retention_days, "day")
@@ -251,13 +251,14 @@ class Backups:
     def _transfer(self, operation: Operation, store: Store) -> Transfer:
         return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
 
-    async def _apply_retention(self, transfer: Transfer, rules: Retention) -> None:
+    async def _apply_retention(self, store: StoreReader, transfer: Transfer, rules: Retention) -> None:
         """Delete a schedule's expired backups. A failure becomes an event, because the backup itself succeeded."""
         request = retention.Request(
             store=transfer.store,
             keys=transfer.keys if self._settings.backups.encrypt else (),
             rules=rules,
             select_own=partial(select_expirable, self._settings.subject, transfer.keys),
+            losses=store.losses,
         )
         subject = f"BackupSchedule/{rules.schedule}"
         transfer.tracker.step("Applying retention")

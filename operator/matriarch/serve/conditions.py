@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from itertools import pairwise
 
 from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.common.errors import MatriarchError
@@ -23,15 +22,13 @@ from matriarch.local.health.store_reader import StoreContents
 from matriarch.local.outcomes import FailedBackup, LastDrill
 from matriarch.local.shrinking import describe_problem
 from matriarch.repository.inventory import StoredBackup
-from matriarch.repository.manifest import Manifest
-from matriarch.repository.manifest_body import MAX_CLOCK_ERROR, OMITS_SCHEMAS
+from matriarch.repository.manifest_body import MAX_CLOCK_ERROR
 from matriarch.repository.names import parse_timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.serve.database import DataCheck, Probe
 from matriarch.serve.operations import Operation
 from matriarch.web import models
 
-_OMISSION_REPORTED_FOR = timedelta(days=7)
 _MAX_ARCHIVE_AGE = timedelta(minutes=5)
 _CLOSED_BY_IMPORT = (
     "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
@@ -48,6 +45,7 @@ class StoreFacts:
     """What would stop the next backup."""
     recorded_failure: FailedBackup | None = None
     """The last failed backup of any process."""
+    omission: str | None = None
 
     @property
     def is_stale(self) -> bool:
@@ -104,30 +102,12 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
         return "NoBackup", "The store has no backup that `serve` can restore. Take one."
     if message := describe_problem(contents.emptying, now):
         return emptied.REASON, message
-    if message := _newly_omitted(contents.good, now):
-        return "SchemasOmitted", message
+    if store.omission:
+        return "SchemasOmitted", store.omission
 
     is_running = bool(store.attempts) and store.attempts[0].state == "Running"
     if is_overdue(contents, policy, now - NEXT_RUN_GRACE) and not is_running:
         return "Overdue", f"The newest backup, from {rfc3339(newest)}, is older than the schedule allows."
-    return None
-
-
-def _newly_omitted(newest_first: Sequence[Manifest], now: datetime) -> str | None:
-    """A provider's schemas are omitted from the start. Tables that drop out later belonged to the application."""
-
-    def omissions(manifest: Manifest) -> list[str]:
-        return [warning for warning in manifest.body.warnings if OMITS_SCHEMAS in warning]
-
-    logical = [manifest for manifest in newest_first if manifest.body.kind == "logical"]
-    if not logical or not (current := omissions(logical[0])):
-        return None
-    for later, earlier in pairwise(logical):
-        if omissions(earlier) != current:
-            is_recent = now - parse_timestamp(later.body.finished) < _OMISSION_REPORTED_FOR
-            if is_recent and earlier.body.tables > later.body.tables:
-                return f"{current[0]} {earlier.body.name} still had {earlier.body.tables} tables."
-            break
     return None
 
 

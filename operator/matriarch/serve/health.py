@@ -14,12 +14,13 @@ from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, assess
 from matriarch.decide.maintenance.report import RunReport
-from matriarch.decide.objects import parse_time
 from matriarch.decide.recovery.ranges import Method, choose_latest, stated_time
 from matriarch.local import outcomes
 from matriarch.local.configuration import Settings
+from matriarch.local.health.lost_backups import loss_conditions, restore_proved_at
 from matriarch.local.health.only_copies import unsaved_key_condition, work_tree_conditions
 from matriarch.local.health.store_reader import STORE_TIMEOUT, StoreContents, StoreReader
+from matriarch.local.omissions import describe_omissions
 from matriarch.reports.health import Assessment
 from matriarch.serve import conditions
 from matriarch.serve.backups import Backups
@@ -72,6 +73,7 @@ class HealthReader:
         found += [condition for condition, _ in other_stores if condition.status == "False"]
         if probe is not None:
             found += [*conditions.probe_conditions(probe), *probe.replication_faults]
+        found += loss_conditions(self.settings.stores, contents)
         found += conditions.key_conditions(contents, policy, now)
         found += conditions.drill_conditions(drill)
         found += conditions.migration_conditions(migrations)
@@ -115,7 +117,7 @@ class HealthReader:
             nodes=probe.replication_nodes if probe else (),
             recoverable_until=until,
             is_continuous=policy.continuous or is_archived,
-            restore_proved_at=parse_time(drill.passed_at),
+            restore_proved_at=restore_proved_at(drill, contents),
         )
         return LocalState(probe, tuple(found), assess(facts), worst_store)
 
@@ -147,7 +149,7 @@ class HealthReader:
         attempts = [operation for operation in operations if store.address in operation.pending_stores]
         failure = outcomes.last_failed_backup(self.settings.url)
         own_failure = failure if failure is not None and store.address in failure.stores else None
-        return StoreFacts(contents, attempts, obstacle, own_failure)
+        return StoreFacts(contents, attempts, obstacle, own_failure, describe_omissions(contents.backups))
 
     async def _obstacle(self, store: StoreReader, may_be_stale: bool) -> MatriarchError | None:
         preconditions = self.backups.preconditions[store]

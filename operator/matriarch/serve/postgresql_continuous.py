@@ -18,6 +18,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.local import retention
 from matriarch.local.configuration import Settings
+from matriarch.local.health.loss_watch import LossWatch
 from matriarch.local.ownership.folder import folder_for_backup, identify
 from matriarch.local.server_facts import archive_server
 from matriarch.local.stores import STORE_OUTAGE
@@ -65,6 +66,7 @@ class PostgresWorker:
             keys=folder.keys,
             rules=retention.for_base_backups(self._settings.backups.retention),
             other_generations=list(map(self._open_folder, others)),
+            losses=LossWatch(root, self._open_folder),
         )
         return retention.apply_retention(request, ProgressTracker(), stop).summary
 

@@ -6,11 +6,27 @@ that kind. It holds no secret. As a setting, it also reaches containers and new 
 
 from __future__ import annotations
 
+from matriarch.common.errors import Refused
 from matriarch.settings.project import ACKNOWLEDGED, PROJECT_FILE, Project
 
 
 def is_acknowledged(project: Project, token: str) -> bool:
     return token in _tokens(project)
+
+
+def is_acknowledged_now(token: str) -> bool:
+    """Read the settings again, so that a running `serve` notices an acknowledgement."""
+    return is_acknowledged(readable_project(), token)
+
+
+def readable_project() -> Project:
+    """While the files cannot be read, only the environment counts. A risk must be reported all the same."""
+    project = Project.find()
+    try:
+        project.lookup(ACKNOWLEDGED)
+    except Refused:
+        return Project(project.root, env_files=())
+    return project
 
 
 def setting_with(project: Project, token: str) -> str:

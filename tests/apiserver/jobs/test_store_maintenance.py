@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import json
 from dataclasses import replace
 from typing import Any
 
@@ -11,6 +12,7 @@ import pytest
 from matriarch.common.reasons import Reason
 from matriarch.decide.objects import parse_time
 from matriarch.jobs.result import GapResult, MaintenanceResult, Result, WalResult
+from matriarch.jobs.spec import PINS_VARIABLE
 from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest
 from tests.apiserver.backup_world import S3, SHA, ControllerCrash, World, backup_result, status_and_reason, task_of
@@ -317,3 +319,24 @@ async def test_changing_the_store_location_resets_its_status(world: World, field
     assert "another" in store["place"]
     jobs = await world.jobs("tend")
     assert len(jobs) == 1, "the new location has no backups to maintain"
+
+
+async def test_each_change_of_the_pins_starts_one_job_that_carries_them(world: World) -> None:
+    backup = await create_archiving_cluster(world)
+    finished: set[str] = set()
+
+    async def finish_next_job() -> list[str]:
+        await reconcile_store(world)
+        (job,) = [job for job in await world.jobs("tend") if job["metadata"]["name"] not in finished]
+        finished.add(job["metadata"]["name"])
+        await world.complete_job(job, maintenance_result())
+        await reconcile_store(world)
+        assert {job["metadata"]["name"] for job in await world.jobs("tend")} <= finished
+        variables = job["spec"]["template"]["spec"]["containers"][0]["env"]
+        return json.loads(next((v["value"] for v in variables if v["name"] == PINS_VARIABLE), "[]"))
+
+    assert await finish_next_job() == []
+    for label, pinned in (("true", [backup["status"]["id"]]), (None, [])):
+        change = {"metadata": {"labels": {"matriarch.dev/pinned": label}}}
+        await world.kube.patch("Backup", world.namespace, "first", change)
+        assert await finish_next_job() == pinned

@@ -15,14 +15,16 @@ from typing import Any
 import pytest
 
 from matriarch.backup.postgresql import job_handlers
+from matriarch.backup.postgresql.wal_archive.maintenance import run_maintenance
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.jobs import runner
 from matriarch.jobs.result import Exit, exit_code
-from matriarch.jobs.spec import BackupTask, JobSpec
+from matriarch.jobs.spec import PINS_VARIABLE, BackupTask, JobSpec, MaintenanceTask
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.repository import catalog, ownership
 from matriarch.repository.manifest_reader import find_trusted
+from matriarch.repository.pins import read_pins, write_pins
 from matriarch.repository.spec import ClusterIdentity, ExpectedStore, KnownManifest, LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.stored_backups import KEY, add_backup, store
@@ -46,6 +48,7 @@ def test_deletions_before_a_failure_are_reported(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(job_handlers.catalog, "sweep", lambda *_: None)
     monkeypatch.setattr(job_handlers.integrity, "make_loss_check", lambda *_: ())
+    monkeypatch.setattr(job_handlers, "_with_checked_survivors", lambda _, rules: rules)
     monkeypatch.setattr(job_handlers.expire, "retain", fails)
     store: Any = SimpleNamespace(check=lambda: None, get=lambda _: b"{}")
     job = runner.Job(SPEC, "/nowhere")
@@ -74,6 +77,32 @@ def test_next_pass_reports_deletions_of_killed_pass(store: LocalDirectory) -> No
     job.keys = (KEY,)
     result = job_handlers.apply_retention(job, spec.retain)
     assert (result.ok, result.deleted, result.backups) == (True, (expired.body.id,), 2)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_nothing_is_deleted_unless_a_remaining_backup_is_intact(store: LocalDirectory, is_damaged: bool) -> None:
+    older = add_backup(store, 2, tables=1)
+    data = Path(store.address, add_backup(store, 1, tables=1).body.object.path)
+    if is_damaged:
+        data.write_bytes(data.read_bytes()[:-8] + bytes(8))
+    write_pins(store, [older.body.id])  # The payload's pins are newer.
+    job = runner.Job(SPEC, "/nowhere")
+    job.store = store
+    job.keys = (KEY,)
+    result = job_handlers.apply_retention(job, Retention(count=1))
+    assert result.deleted == (() if is_damaged else (older.body.id,))
+
+
+def test_a_store_check_copies_the_pins(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    job = runner.Job(SPEC, "/nowhere")
+    job.store = store
+    job.keys = (KEY,)
+    with monkeypatch.context() as patch:
+        patch.setenv(PINS_VARIABLE, '["b", "a"]')
+        run_maintenance(job, MaintenanceTask(expected=ExpectedStore()))
+    assert read_pins(store) == ("a", "b")
+    run_maintenance(job, MaintenanceTask(expected=ExpectedStore()))
+    assert read_pins(store) == ()
 
 
 async def test_sigterm_after_the_manifest_cancels_no_backup(

@@ -5,15 +5,19 @@ from __future__ import annotations
 import os
 import time
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.common.cancellation import StopFlag
+from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.local.retention import Request, apply_retention
-from matriarch.repository import generations, ownership
+from matriarch.repository import catalog, generations, lineage, ownership
+from matriarch.repository.manifest_body import OMITS_SCHEMAS
+from matriarch.repository.pins import write_pins
 from matriarch.repository.spec import LocalStore, Retention, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.local import LocalDirectory
@@ -21,7 +25,7 @@ from matriarch.settings.backup import read_retention
 from matriarch.settings.variables import Settings
 from tests.unit.cli.project.support import json_output, run
 from tests.unit.support.predecessors import PHYSICAL
-from tests.unit.support.stored_backups import KEY, SYSTEM, add_backup, backup_ids, object_keys, store
+from tests.unit.support.stored_backups import KEY, ORIGIN, SYSTEM, add_backup, backup_ids, object_keys, store
 
 __all__ = ["store"]
 
@@ -129,24 +133,109 @@ def test_a_damaged_base_backup_is_no_substitute_for_an_older_one(store):
     assert apply(store, Retention(days=1, window_days=1)).deleted == ()
 
 
+def count_manifest_reads(monkeypatch):
+    reads = Counter()
+    get = LocalDirectory.get
+
+    def counted_get(directory, key):
+        if key.startswith("manifests/"):
+            reads[key] += 1
+        return get(directory, key)
+
+    monkeypatch.setattr(LocalDirectory, "get", counted_get)
+    return reads
+
+
 @pytest.mark.parametrize("count", [3, 12])
 def test_nothing_to_delete_reads_each_manifest_at_most_twice(store, configure, monkeypatch, count):
     configure("BACKUP_RETENTION_DAYS=30")
     for age in range(count, 0, -1):
         add_backup(store, age, tables=1)
     add_base(store, 0)
-    reads = Counter()
-    get = LocalDirectory.get
-
-    def counted_get(directory, key):
-        reads[key] += 1
-        return get(directory, key)
-
-    monkeypatch.setattr(LocalDirectory, "get", counted_get)
+    reads = count_manifest_reads(monkeypatch)
     assert json_output("expire")["deleted"] == []
-    assert 0 < max(number for key, number in reads.items() if key.startswith("manifests/")) <= 2
+    assert 0 < max(reads.values()) <= 2
 
 
 def test_zero_switches_a_calendar_rule_off():
     policy = read_retention(Settings({"BACKUP_KEEP_WEEKLY": "8", "BACKUP_KEEP_YEARLY": "0"}))
     assert policy == Retention(days=30, window_days=30, weekly=8)
+
+
+@pytest.mark.parametrize("count", [3, 12])
+def test_verify_reads_each_manifest_at_most_twice(store, configure, monkeypatch, count):
+    for age in range(count, 0, -1):
+        add_backup(store, age, tables=1, origin=replace(ORIGIN, cluster=None))
+    reads = count_manifest_reads(monkeypatch)
+    assert len(json_output("verify")["backups"]) == count
+    assert 0 < max(reads.values()) <= 2
+
+
+@pytest.mark.parametrize("command", ["expire", "delete-backup"])
+@pytest.mark.parametrize("count", [20, 60])
+def test_deletions_list_a_constant_number_of_manifests_each(store, configure, monkeypatch, command, count):
+    expired = [add_nightly(store, age).body.id for age in range(count, 0, -1)]
+    add_nightly(store, 0)
+    listed = []
+    list_folder = LocalDirectory.list
+
+    def counted_list(directory, folder, **options):
+        for entry in list_folder(directory, folder, **options):
+            if folder == "manifests":
+                listed.append(entry)
+            yield entry
+
+    monkeypatch.setattr(LocalDirectory, "list", counted_list)
+    options = ("--keep-count", "1") if command == "expire" else ("--yes", *expired)
+    assert len(json_output(command, *options)["deleted"]) == count
+    assert len(listed) <= 16 * count
+
+
+def test_a_deletion_notices_an_incremental_backup_after_its_catalog(store):
+    parent = add_base(store, 30)
+    for age in range(20, 0, -1):
+        add_nightly(store, age)
+    known = catalog.read_catalog(store)
+    store.put("manifests/0000000022-unreadable.json", b"{}")  # It may be a child.
+    with pytest.raises(Refused) as refusal:
+        lineage.delete(store, parent, known)
+    assert refusal.value.reason == "NeededByIncrement"
+
+
+def add_partial(store, age_days, schemas, database="shop"):
+    warning = f"The backup of {database} is partial. {OMITS_SCHEMAS}, which this role cannot read: {schemas}."
+    return add_backup(store, age_days, tables=1, schedule="serve", warnings=(warning,))
+
+
+@pytest.mark.parametrize("rules", [Retention(count=1), Retention(days=1, schedule="serve")])
+def test_the_last_backup_before_each_omission_stays_until_that_is_accepted(store, configure, rules):
+    add_partial(store, 100, "auth")
+    with_billing = add_partial(store, 90, "auth")
+    with_reports = add_partial(store, 80, "auth, billing")
+    add_partial(store, 70, "auth, billing, my reports")
+    newest = add_partial(store, 0, "auth, billing, my reports")
+    apply(store, rules)
+    assert backup_ids(store) == [newest.body.id, with_reports.body.id, with_billing.body.id]
+    assert "[LastGoodBackup]" in run("delete-backup", with_billing.body.id, "--yes", code=1).stderr
+
+    configure("MATRIARCH_ACKNOWLEDGED=omitted:shop.my%20reports")
+    assert apply(store, rules).deleted == (with_reports.body.file,)
+    add_partial(store, 0, "auth, my reports")
+    apply(store, rules)
+    assert with_billing.body.id not in backup_ids(store)
+
+
+def test_commands_respect_the_pins_of_a_cluster(store, configure):
+    by_id = add_nightly(store, 3)
+    by_name = add_backup(store, 2, tables=1, resource="before-upgrade")
+    expired = add_nightly(store, 1)
+    add_nightly(store, 0)
+    write_pins(store, [by_id.body.id, "before-upgrade"])
+    assert json_output("expire", "--keep-count", "1")["deleted"] == [expired.body.file]
+    for backup in (by_id, by_name):
+        assert "[BackupPinned]" in run("delete-backup", backup.body.id, "--last-good", "--yes", code=1).stderr
+
+    store.put(catalog.PINS, b"damaged")
+    assert "[ObjectCorrupt]" in run("expire", "--keep-count", "1", code=1).stderr
+    write_pins(store, [])
+    assert len(json_output("expire", "--keep-count", "1")["deleted"]) == 2

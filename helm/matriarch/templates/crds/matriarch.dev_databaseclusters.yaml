@@ -4849,6 +4849,9 @@ spec:
                             description: When `revision` changed, until the next check starts.
                             format: date-time
                             type: string
+                          pinsRevision:
+                            description: Identifies the pins that the last check copied to the store.
+                            type: string
                           run:
                             type: integer
                           startedAt:

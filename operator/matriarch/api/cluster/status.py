@@ -227,6 +227,8 @@ class StoreStatus(Model):
     """Identifies the store's settings and the versions of its Secrets, not their values."""
     changed_at: Time | None = None
     """When `revision` changed, until the next check starts."""
+    pins_revision: str | None = None
+    """Identifies the pins that the last check copied to the store."""
     run: int | None = None
     started_at: Time | None = None
     finished_at: Time | None = None

@@ -15,6 +15,7 @@ from matriarch.backup.postgresql.load import created_roles, restore, unsaved_obj
 from matriarch.backup.postgresql.load.loader import check_object
 from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.recovery import later_writes
+from matriarch.backup.survivors import checked_retention
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
@@ -25,7 +26,7 @@ from matriarch.jobs.spec import BackupTask, RestoreTask, VerifyTask
 from matriarch.postgres.member_address import read_member_address
 from matriarch.repository import catalog, expire, integrity, names
 from matriarch.repository.emptied import require_not_emptied
-from matriarch.repository.inventory import check_before_restore
+from matriarch.repository.inventory import check_before_restore, read_inventory
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.manifest_reader import find_trusted
@@ -196,6 +197,14 @@ def verify_backup(job: Job, task: VerifyTask) -> Result:
     return job.completed(message, backup=backup, not_restored=missing)
 
 
+def _with_checked_survivors(job: Job, rules: Retention) -> Retention:
+    if rules.dry_run:
+        return rules
+    inventory = read_inventory(job.store, job.keys)
+    expired = expire.plan(job.store, inventory, rules, job.spec.cluster.uid).delete
+    return checked_retention(job.store, inventory, rules, expired, job.keys, job.tracker, job.stop)
+
+
 def apply_retention(job: Job, rules: Retention) -> Result:
     """Delete the backups that no rule keeps."""
     store = job.store
@@ -206,6 +215,7 @@ def apply_retention(job: Job, rules: Retention) -> Result:
     catalog.sweep(store, integrity.make_loss_check(store, rules.expected))
     cluster = job.spec.cluster
     before = integrity.deleted(store, rules.expected)
+    rules = _with_checked_survivors(job, rules)
     deleted: list[str] = []
     try:
         expired = expire.retain(store, keys, rules, cluster.system_identifier, cluster.uid, deleted=deleted)

@@ -175,6 +175,14 @@ def is_pinned(backup: Manifest) -> bool:
     return labels_of(backup).get(PINNED_LABEL) == "true"
 
 
+def pinned_backups(context: BackupContext) -> tuple[str, ...]:
+    """Return the ids of the pinned backups, which are kept regardless of the rules.
+
+    A Backup that was recreated without its status has no id. Its name is used instead, which the manifest also records.
+    """
+    return tuple(b.id or b.name for b in context.records if is_pinned(b.resource))
+
+
 def needed_by_restores(backups: Iterable[Object], restores: Iterable[Object]) -> tuple[str, ...]:
     """Return the ids of the backups that unfinished Restores need.
 

@@ -1,22 +1,24 @@
 """Run the maintenance Jobs (task `maintain_stores`), which check a cluster's stores and delete expired WAL.
 
-A store is checked after each backup, after a change (`store_changes.py`) and once a day. Its known contents are
-recorded outside the store, in the cluster's status (`store_status.py`), so that a store that was emptied or rolled back
-is detected. The decisions are in `decide.backup.store_maintenance`, `decide.backup.integrity` and
-`decide.backup.wal_retention`.
+A store is checked after each backup, after a change (`store_changes.py`), after a change of the pins, which the Job
+copies to the store, and once a day. Its known contents are recorded outside the store, in the cluster's status
+(`store_status.py`), so that a store that was emptied or rolled back is detected. The decisions are in
+`decide.backup.store_maintenance`, `decide.backup.integrity` and `decide.backup.wal_retention`.
 """
 
 from __future__ import annotations
 
 import hashlib
+import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from matriarch.api.backup.spec import Backup
 from matriarch.api.backup.stores import BackupStore
 from matriarch.api.cluster.defaults import shipping_settings
 from matriarch.api.cluster.status import StoreStatus
+from matriarch.common.digests import short_digest
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.backup import store_changes, store_status
@@ -25,6 +27,7 @@ from matriarch.controller.backup.context import (
     cluster_store_location,
     is_archive_location,
     is_pages_location,
+    pinned_backups,
     prepare,
 )
 from matriarch.controller.backup.restorability import record_inspection, record_missing_keys
@@ -154,9 +157,14 @@ def _facts(
         busy=_busy(context),
         restores_or_deletes=_restores_or_deletes(context),
         changed=parse_time(entry.get("changedAt")),
-        asked=_is_loss_accepted(context, entry),
+        asked=_is_loss_accepted(context, entry) or entry.get("pinsRevision") != _pins_revision(context),
         last=last,
     )
+
+
+def _pins_revision(context: BackupContext) -> str | None:
+    pinned = sorted(pinned_backups(context))
+    return short_digest(" ".join(pinned)) if pinned else None
 
 
 def _busy(context: BackupContext) -> bool:
@@ -231,12 +239,18 @@ async def _start(
         sweep=may_delete and backup_store.has_delete_credentials(location),
         elsewhere=_start_lsns_in_other_stores(context, location) if archives else (),
     )
-    entry = {k: v for k, v in entry.items() if k != "finishedAt"} | {"run": run, "startedAt": rfc3339(context.now)}
+    entry = {k: v for k, v in entry.items() if k not in ("finishedAt", "pinsRevision")}
+    entry |= {"run": run, "startedAt": rfc3339(context.now)}
+    variables = {}
+    if pinned := pinned_backups(context):
+        entry["pinsRevision"] = _pins_revision(context)
+        variables[job_spec.PINS_VARIABLE] = json.dumps(pinned)
     assert context.cluster_object is not None
     keyed = backup_store.with_archive(location, context.cluster) if archives else location
     try:
         name = _name(context, location.store.name, run)
-        await create_job(env, job_template(env, context, keyed, task, name=name, owner=context.cluster_object))
+        template = job_template(env, context, keyed, task, name=name, owner=context.cluster_object)
+        await create_job(env, replace(template, variables=variables))
     except REFUSALS as e:
         return store_status.failed(entry, f"Cannot create the Job: {e}", context.now)
     return entry

@@ -16,7 +16,7 @@ from matriarch.api.cluster import defaults
 from matriarch.common.records import without_defaults
 from matriarch.common.text_limits import MAX_STATUS_TEXT
 from matriarch.controller.backup import store, store_maintenance
-from matriarch.controller.backup.context import BackupContext, is_pinned
+from matriarch.controller.backup.context import BackupContext, pinned_backups
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_job, read_job
@@ -166,7 +166,7 @@ def _rules(
         schedules=tuple(sorted(s["metadata"]["name"] for s in context.schedules)) if rules.store_days else (),
         unrestorable=tuple(b.id for b in context.records if _has_faulty_data(b)),
         verified=context.proven,
-        pinned=(*_pinned(context), *_in_use(schedule, context), *context.read),
+        pinned=(*pinned_backups(context), *_in_use(schedule, context), *context.read),
         window_days=store_maintenance.window_of(context, location),
         expected=store_maintenance.recorded_contents(context, location),
         # A bucket has its own clock. A local store would depend on the clock of whichever node runs the Job.
@@ -176,14 +176,6 @@ def _rules(
 
 def _has_faulty_data(backup: BackupRecord) -> bool:
     return backup.is_unrestorable and backup.can_attempt_restore and not is_unreadable(backup)
-
-
-def _pinned(context: BackupContext) -> tuple[str, ...]:
-    """Return the ids of the pinned backups, which are kept regardless of the rules.
-
-    A Backup that was recreated without its status has no id. Its name is used instead, which the manifest also records.
-    """
-    return tuple(b.id or b.name for b in context.records if is_pinned(b.resource))
 
 
 def _in_use(schedule: BackupSchedule, context: BackupContext) -> tuple[str, ...]:

@@ -1,14 +1,16 @@
 """Check that a store still has what it had, using the chain of manifests and the newest manifest seen.
 
 A bucket that was emptied, rolled back or had backups removed looks like a healthy store with fewer backups. Its
-expected contents are therefore recorded outside it, in resource statuses. A backup that retention deletes leaves its
-manifest behind as a tombstone, so a backup with neither a manifest nor a tombstone was lost. Pure.
+expected contents are therefore recorded outside it, in resource statuses or on the project's machine. A backup that
+retention deletes leaves its manifest behind as a tombstone, so a backup with neither was lost. Pure.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+
+_IS_MISSING = "is missing, with no record of a deletion"
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -58,39 +60,43 @@ class StoreContents:
     """The expected WAL segments that it has, or None if the archive was not listed."""
 
 
+@dataclass(frozen=True, slots=True)
+class Missing:
+    """A manifest that is neither stored nor recorded as deleted."""
+
+    sha256: str
+    message: str
+    is_gap: bool = False
+    """Whether the chain shows it, rather than the expected contents."""
+
+
 def describe_losses(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:
     """Return a sentence for each expected item that is missing. The result is empty if the store is intact."""
     if not holds.owned:
         return (
             () if expected.nothing else ("The folder had backups, but is now empty or has lost its ownership record.",)
         )
-    links = (*holds.there, *holds.buried)
-    digests = {link.sha256 for link in links}
-    ids = {link.id for link in holds.there}
-    losses = []
-    if (head := expected.head) is not None and head.sha256 not in digests:
-        losses.append(f"Backup {head.id} was the newest in this store and is missing, with no record of a deletion.")
-    for known in expected.backups:
-        if known.sha256 in digests or (head is not None and known.id == head.id):
-            continue
-        change = (
-            "has been replaced by another with the same name"
-            if known.id in ids
-            else "is missing, with no record of a deletion"
-        )
-        losses.append(f"Backup {known.id} {change}.")
-    losses += _broken_chain(expected.accepted, links, digests)
+    losses = [missing.message for missing in find_missing(expected, holds)]
     if expected.wal is not None and holds.wal is not None and expected.wal not in holds.wal:
         losses.append(f"WAL segment {expected.wal} was the newest in this store and is missing.")
     return tuple(losses)
 
 
-def _broken_chain(accepted: int, links: Iterable[Link], digests: set[str]) -> list[str]:
-    return [
-        f"Backup {link.id} (number {link.sequence}) follows one that is missing, with no record of a deletion."
-        for link in sorted(links)
-        if link.sequence > accepted and link.previous is not None and link.previous not in digests
-    ]
+def find_missing(expected: ExpectedContents, holds: StoreContents) -> Iterator[Missing]:
+    links = (*holds.there, *holds.buried)
+    digests = {link.sha256 for link in links}
+    ids = {link.id for link in holds.there}
+    if (head := expected.head) is not None and head.sha256 not in digests:
+        yield Missing(head.sha256, f"Backup {head.id} was the newest in this store and {_IS_MISSING}.")
+    for known in expected.backups:
+        if known.sha256 in digests or (head is not None and known.id == head.id):
+            continue
+        change = "has been replaced by another with the same name" if known.id in ids else _IS_MISSING
+        yield Missing(known.sha256, f"Backup {known.id} {change}.")
+    for link in sorted(links):
+        if link.sequence > expected.accepted and link.previous is not None and link.previous not in digests:
+            message = f"Backup {link.id} (number {link.sequence}) follows one that {_IS_MISSING}."
+            yield Missing(link.previous, message, is_gap=True)
 
 
 def head_of(links: Iterable[Link]) -> Link | None:

@@ -57,7 +57,7 @@ RULES: Mapping[Type, Rule] = {
     Type.BACKUP_KEY_SAVED: Rule("backups", "critical", "Save a copy of the key outside Kubernetes."),
     Type.BACKUP_HEALTHY: Rule("backups", "critical", _BACK_UP),
     Type.STORE_INTACT: Rule(
-        "backups", "critical", "Find out what deleted the data, then run `matriarch backup{name}`."
+        "backups", "critical", "Find out what deleted the data, run `matriarch backup{name}`, and acknowledge the loss."
     ),
     Type.ARCHIVING_WAL: Rule("backups", "critical", "Remove the cause. The WAL that waits is then archived."),
     Type.WAL_CONTINUOUS: Rule("backups", "critical", "Take a physical backup."),
@@ -159,7 +159,7 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "WalGap": "Wait for the base backup that `serve` takes.",
     "StoreInaccessible": "Correct the store's settings or its Secret. It is then checked again.",
     "StaleDatabase": "Let Matriarch and the application use the same database, then run `matriarch backup`.",
-    "SchemasOmitted": "Let the role read them again, then run `matriarch backup`. Otherwise this lasts for a week.",
+    "SchemasOmitted": "Let the role read them again, then run `matriarch backup`. Or accept the omission.",
     "ClockSkewed": "Correct the clock, then run `matriarch backup{name}`.",
     "MemberUnprotected": "Run `matriarch status` for that member.",
     "BackupsLost": RULES[Type.STORE_INTACT].next_step,

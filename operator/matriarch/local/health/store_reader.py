@@ -17,8 +17,10 @@ from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.backup.emptied import Emptying
+from matriarch.decide.backup.losses import Loss
 from matriarch.decide.recovery.ranges import Range, choose_latest
 from matriarch.local.configuration import BackupPolicy, Settings
+from matriarch.local.health.loss_watch import LossWatch
 from matriarch.local.ownership.backups import own_backups
 from matriarch.local.ownership.folder import folder_for_backup
 from matriarch.local.ranges import backup_ranges, stream_range
@@ -61,6 +63,8 @@ class StoreContents:
     """How far the WAL or the change sets of a continuous backup can be restored."""
     lost_changes: tuple[str, ...] = ()
     """Describes the periods in the retention window that SQLite's damaged change sets have cost."""
+    losses: tuple[Loss, ...] = ()
+    """Those of all generations, also the acknowledged ones."""
 
     def ranges(self, store: str, now: datetime) -> list[Range]:
         ranges = list(backup_ranges(store, self.backups, now, needs_encryption=self.has_key))
@@ -100,6 +104,7 @@ class StoreReader:
         # A restore refuses a file that is open, and this reads in the background.
         self.own = own_backups(settings.subject, settings.backups.keys, may_open=False)
         self.own_ids: set[str] = set()  # as of the last reading
+        self.losses = LossWatch(spec, self.open_folder)
         self._url = settings.url
         self._own_folder: StoreSpec | None = None
 
@@ -136,7 +141,9 @@ class StoreReader:
         listings = {folder: reader.list_manifests() for folder, reader in readers.items()}
         history = merge((self.open_folder(folder), listing.manifests) for folder, listing in listings.items())
         self.own.learn(history, completely=True)
-        return {folder: reader.read(listings[folder], self.own.includes) for folder, reader in readers.items()}
+        losses = self.losses.check({self.open_folder(folder).address: listing for folder, listing in listings.items()})
+        contents = {folder: reader.read(listings[folder], self.own.includes) for folder, reader in readers.items()}
+        return {folder: replace(found, losses=losses) for folder, found in contents.items()}
 
 
 class _FolderReader:

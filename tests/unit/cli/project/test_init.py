@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import sys
 from pathlib import Path
@@ -80,7 +81,8 @@ def test_init_puts_no_backup_in_front_of_earlier_ones(database, schema):
 
     execute(database, "DELETE FROM note WHERE rowid = 1")
     run("backup")
-    assert json_output("status")["health"] == "healthy"
+    problems = json.loads(run("status", "-o", "json", code=1).stdout)["assessment"]["problems"]
+    assert [problem["reason"] for problem in problems] == ["BackupsLost"]
     run("restore", "--yes")
     assert query(database, "SELECT count(*) FROM note") == [1]
 

@@ -6,6 +6,8 @@ cluster's status. A run can be killed at any time, and it deletes nothing while 
 
 from __future__ import annotations
 
+import json
+import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -25,13 +27,14 @@ from matriarch.decide.restore.recovery_window import round_inwards
 from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.jobs.result import MAX_DEFECTS, BaseResult, GapResult, MaintenanceResult, Result, WalResult
 from matriarch.jobs.runner import Job
-from matriarch.jobs.spec import MaintenanceTask
+from matriarch.jobs.spec import PINS_VARIABLE, MaintenanceTask
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import catalog, integrity, manifest_reader, ownership, sharing
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.inventory import StoredBackup, read_inventory
 from matriarch.repository.names import timestamp
+from matriarch.repository.pins import write_pins
 from matriarch.repository.spec import ExpectedStore
 from matriarch.repository.stores.base import Store
 
@@ -221,6 +224,8 @@ def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
     system = job.spec.cluster.system_identifier
     if owner is not None and system is not None:
         ownership.check_owner(store, owner, system)
+    if owner is not None:
+        write_pins(store, json.loads(os.environ.get(PINS_VARIABLE, "[]")))
     outcome = maintain_store(store, job.keys, task, job.spec.cluster.uid)
     if task.sweep and owner is not None and not outcome.lost:
         with _deleting():

@@ -38,6 +38,8 @@ def backup(context: typer.Context, options: BackupOptions) -> None:
         return
     with reporting(None if is_cluster else _notification_settings(project, options)) as report:
         _back_up(context, options, report)
+    if report.has_new_omission:
+        raise SystemExit(Exit.DEGRADED)
 
 
 def _notification_settings(project: Project, options: BackupOptions) -> Project:

@@ -11,6 +11,8 @@ from matriarch.common.console import warn
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError
 from matriarch.common.progress import size
+from matriarch.local import omissions
+from matriarch.local.health.loss_watch import remember_backup
 from matriarch.local.notification import BackupReport
 from matriarch.local.outcomes import record_failed_backup, record_used_directory
 from matriarch.local.ownership.backups import subject_of
@@ -43,6 +45,7 @@ def _back_up_to(access: StoreAccess, url: str, options: BackupOptions, report: B
         raise
     if access.spec.local is not None:
         record_used_directory(access.spec.local.path)
+    remember_backup(access.spec, manifest)
     body = manifest.body
     report.backup_id = report.backup_id or body.file
     report.messages += [f"Stored {body.file} ({size(body.stored_size)}) in {address(access.spec)}.", *body.warnings]
@@ -56,6 +59,15 @@ def _back_up_to(access: StoreAccess, url: str, options: BackupOptions, report: B
         warn(emptied)
         report.is_emptied = True
         report.messages.append(emptied)
+    omission = access.call(
+        lambda: omissions.check_new_omissions(manifest, subject, access.spec, access.open_folder, access.keys),
+        "reading manifests",
+        interrupted="the backup is stored",
+    )
+    if omission:
+        warn(f"{omission} [{omissions.REASON}]")
+        report.has_new_omission = True
+        report.messages.append(omission)
 
 
 def _run_engine(access: StoreAccess, url: str, options: BackupOptions) -> Manifest:

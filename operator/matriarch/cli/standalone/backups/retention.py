@@ -1,39 +1,30 @@
-"""`matriarch expire` and `matriarch delete-backup`, subject to the checks in `repository/expire.py`."""
+"""`matriarch expire` and `matriarch delete-backup`: their options, prompt and output."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
-from matriarch.backup.survivors import find_damaged_survivors
 from matriarch.cli import terminal
 from matriarch.cli.backup_options import ExpireOptions
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import archive
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, show, show_json, show_result
-from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.console import ago, note, warn
 from matriarch.common.plural import counted
-from matriarch.common.progress import ProgressTracker, size
-from matriarch.local.ownership.backups import OwnBackups, own_backups
+from matriarch.common.progress import size
+from matriarch.local import deletion
+from matriarch.local.health.loss_watch import LossWatch
+from matriarch.local.ownership.backups import select_expirable
 from matriarch.local.ownership.folder import current_folder
-from matriarch.local.retention import MAX_DELETIONS, Outcome, Request, apply_retention
-from matriarch.repository import catalog, ownership
-from matriarch.repository import expire as engine
-from matriarch.repository.catalog import BackupFilter, every_backup
-from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.history import merge
-from matriarch.repository.manifest import Manifest
+from matriarch.local.retention import MAX_DELETIONS, Outcome, Request, apply_retention, select_in_named_store
+from matriarch.repository import ownership
 from matriarch.repository.spec import Retention
 from matriarch.repository.stores.base import Store
 from matriarch.settings.backup import RETENTION_NAMES, read_retention
 from matriarch.settings.project import Project
 from matriarch.settings.variables import Settings
-
-T = TypeVar("T")
 
 _ADD_A_RULE = "To delete old backups, add --keep-days N or --keep-count N."
 
@@ -47,28 +38,18 @@ def delete(names: list[str], options: StoreOptions, *, last_good: bool, yes: boo
     if len(access.call(access.open_generations, "inspecting the store")) > 1:
         access.spec = access.call(lambda: access.cluster_spec, "reading manifests")
     store = _open(access)
-    manifests = access.call(
-        lambda: [catalog.find(store, name, among=access.among).light for name in names], "reading manifests"
-    )
-    chosen = {manifest.body.id: manifest.body for manifest in manifests}  # by ID, because another may become the latest
+    chosen = access.call(lambda: deletion.find_backups(store, names, access.among), "reading manifests")
     if not yes:
-        for body in chosen.values():
+        for body in (manifest.body for manifest in chosen):
             note(f"{body.file}, {size(body.stored_size)}, finished {ago(body.finished)}")
     terminal.confirm(f"Permanently delete the selected backups from {store.address}?", yes=yes)
-    among: BackupFilter = every_backup
-    own = access.call(
-        lambda: _own_backups(access, store, catalog.read_catalog(store).manifests, options), "reading manifests"
-    )
-    if own is not None and access.call(lambda: any(own.includes(store, manifest) for manifest in manifests)):
-        among = own.includes  # Another database's backup is no substitute for the last good one.
-    find_damaged = partial(find_damaged_survivors, store, tuple(chosen), among=among)
-    damaged = () if last_good else _read_survivors(access, find_damaged)
-    deleted_ids = access.call(
-        lambda: engine.delete(store, tuple(chosen), keys, allow_last_good=last_good, damaged=damaged, among=among),
-        "deleting",
+    subject = access.project_subject
+    files = access.call(
+        lambda: deletion.delete_backups(
+            store, chosen, subject, keys, access.tracker, access.stop, allow_last_good=last_good
+        ),
         interrupted="any backup whose deletion had started is lost; `matriarch backups` lists the remaining ones",
     )
-    files = [chosen[backup_id].file for backup_id in deleted_ids]
     show_result({"deleted": files}, "\n".join(f"{name} was deleted." for name in files), as_json=options.as_json)
 
 
@@ -92,6 +73,7 @@ def expire(options: ExpireOptions) -> None:
 
 
 def _expire(access: StoreAccess, options: ExpireOptions, rules: Retention, replaced: Retention | None) -> None:
+    losses = LossWatch(access.spec, access.open_folder)
     generations = access.call(access.open_generations, "inspecting the store")
     if len(generations) > 1:
         project = Project.find().beside_flags() if options.store else Project.find()
@@ -100,19 +82,17 @@ def _expire(access: StoreAccess, options: ExpireOptions, rules: Retention, repla
         access.spec = access.run(folder, "inspecting the store")
         note(f"Only the backups in {access.open().address} expire. `matriarch delete-backup` deletes the others.")
     store = _open(access)
-
-    def select_own(_store: Store, manifests: Sequence[Manifest]) -> BackupFilter:
-        own = _own_backups(access, store, manifests, options)
-        return own.may_expire if own else every_backup
-
     request = Request(
         store=store,
         keys=access.keys if access.encrypts else (),
         rules=rules,
-        select_own=select_own,
+        losses=losses,
         other_generations=[other for other in generations if other.address != store.address],
         replaced_rules=replaced,
     )
+    if subject := access.project_subject:
+        select = select_expirable if options.store is None else select_in_named_store
+        request = replace(request, select_own=partial(select, subject, access.keys))
     access.tracker.step("Reading manifests")
     outcome = access.call(
         lambda: apply_retention(request, access.tracker, access.stop),
@@ -144,25 +124,13 @@ def _show_outcome(outcome: Outcome, rules: Retention, *, as_json: bool) -> None:
             f"These options shorten the project's retention, which would keep {outcome.against_policy} of the backups "
             "that they delete."
         )
-    if not rules.has_rule:
-        note(_ADD_A_RULE)
-    elif outcome.is_on_hold and outcome.kept:
+    if outcome.has_loss or (rules.has_rule and outcome.is_on_hold and outcome.kept):
         warn(str(outcome.frozen))
         raise SystemExit(Exit.DEGRADED)
+    if not rules.has_rule:
+        note(_ADD_A_RULE)
     elif not rules.dry_run and len(outcome.deleted) == MAX_DELETIONS:
         note(f"One run deletes at most {MAX_DELETIONS} backups. Run the command again to continue.")
-
-
-def _own_backups(
-    access: StoreAccess, store: Store, manifests: Sequence[Manifest], options: StoreOptions
-) -> OwnBackups | None:
-    """Return None outside a project, or if --store names a store that has none of the project's backups."""
-    if not (subject := access.project_subject):
-        return None
-    own = own_backups(subject, access.keys)
-    history = list(merge([(store, manifests)]))
-    own.learn(history, completely=True)
-    return own if options.store is None or any(own.includes(*located) for located in history) else None
 
 
 def _open(access: StoreAccess) -> Store:
@@ -170,8 +138,3 @@ def _open(access: StoreAccess) -> Store:
     store = access.call(access.open_checked, "inspecting the store")
     access.call(lambda: ownership.require_cluster(store), "inspecting the store")
     return store
-
-
-def _read_survivors(access: StoreAccess, check: Callable[[tuple[Kek, ...], ProgressTracker, StopFlag], T]) -> T:
-    read = in_thread(lambda: check(access.keys, access.tracker, access.stop))
-    return terminal.run(read, line=lambda: f"reading a backup that remains: {access.progress()}", stop=access.stop.set)

@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any
 
 from matriarch.backup.postgresql.verify import BackupVerification
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
-from matriarch.backup.postgresql.wal_archive.restorable import Restorable
-from matriarch.backup.postgresql.wal_archive.verify import ArchiveVerification
-from matriarch.backup.sqlite.pages.verify import ChainVerification
 from matriarch.cli import terminal
 from matriarch.cli.standalone.backups.recovery_window import describe_loss, print_recovery, recovery_json
 from matriarch.cli.standalone.backups.sqlite_chains import chain_json, print_chains
@@ -20,40 +15,9 @@ from matriarch.cli.terminal import show
 from matriarch.common.console import note
 from matriarch.common.plural import counted
 from matriarch.common.progress import size
-from matriarch.decide.backup.failed_checks import FailedCheck
 from matriarch.decide.sqlite.pages import format_time
-from matriarch.repository.manifest_index import BrokenManifest
+from matriarch.local.verification import StoreVerification
 from matriarch.repository.ownership import OWNER
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class StoreVerification:
-    """The result for one cluster's folder."""
-
-    address: str
-    backups: tuple[BackupVerification, ...]
-    broken: tuple[BrokenManifest, ...]
-    damaged_metadata: Mapping[str, str]  # errors, by the key of the object
-    chains: tuple[ChainVerification, ...] = ()  # of SQLite's changed pages
-    wal: ArchiveVerification
-    restorable: Restorable
-    failures: Mapping[str, FailedCheck]
-    """By backup ID, the failed restores and drills, which reading a backup cannot refute."""
-
-    @property
-    def is_intact(self) -> bool:
-        if (
-            self.broken
-            or self.damaged_metadata
-            or any(chain.fault for chain in self.chains)
-            or self.wal.damaged
-            or self.wal.unopened
-            or self.restorable.recovery.gaps
-        ):
-            return False
-        return all(result.whole for result in self.backups) and all(
-            backup.is_good for backup in self.restorable.backups
-        )
 
 
 def print_report(verification: StoreVerification, *, named: bool) -> None:
@@ -79,6 +43,8 @@ def print_report(verification: StoreVerification, *, named: bool) -> None:
     _print_unchecked(verification)
     for key, reason, impact in _damaged(verification):
         note(f"damaged: {key}: {reason} {_capitalized(impact)}.")
+    if verification.loss:
+        note(f"lost: {verification.loss}")
     print_recovery(verification.restorable)
 
 
@@ -173,6 +139,7 @@ def report_json(verification: StoreVerification) -> dict[str, Any]:
         "backups": [_backup_json(result, verification) for result in verification.backups],
         "damaged": [{"manifest": broken.key, "error": str(broken.error)} for broken in verification.broken],
         "objects": [{"key": key, "error": reason, "means": impact} for key, reason, impact in _damaged(verification)],
+        **({"lost": verification.loss} if verification.loss else {}),
         **({"chains": _chains_json(verification)} if verification.chains else {}),
         "wal": {
             "files": verification.wal.files,
