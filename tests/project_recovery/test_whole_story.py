@@ -123,8 +123,10 @@ def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request,
     run("backup")
     run("expire", "--keep-count", "1")
     run("verify")
-    run("restore", "--backup", oldest, "--yes")
-    assert third.items() == [1]
     run("restore", "--yes")
     assert third.items() == [1, 2, 3, 4]
+    run("restore", "--backup", oldest, "--yes")
+    assert third.items() == [1]
+    run("restore", "--yes")  # The rollback was backed up.
+    assert third.items() == [1]
     assert_healthy()

@@ -16,10 +16,10 @@ from aiohttp.test_utils import TestServer as Server
 from dev.machine.ports import free_port
 from matriarch.cli.serve.options import ServeOptions
 from matriarch.cli.serve.settings import read_settings
-from matriarch.serve import schedule
+from matriarch.local.transfer import Transfer
+from matriarch.serve import restore, schedule
 from matriarch.serve.operations import Operation
 from matriarch.serve.server import local_backend
-from matriarch.serve.sqlite import SqliteDatabase
 from matriarch.web import api
 from matriarch.web.routes import BACKUPS
 from tests.sqlite.support import NOTES, application_process, execute, query
@@ -59,13 +59,13 @@ async def back_up(client):
 
 
 def delay(monkeypatch, method, wait):
-    original = getattr(SqliteDatabase, method)
+    original = getattr(Transfer, method)
 
-    async def delayed(*arguments):
+    async def delayed(*arguments, **options):
         await wait()
-        return await original(*arguments)
+        return await original(*arguments, **options)
 
-    monkeypatch.setattr(SqliteDatabase, method, delayed)
+    monkeypatch.setattr(Transfer, method, delayed)
 
 
 async def test_curl_waits_beyond_the_request_timeout_and_displaces_a_scheduled_backup(database, monkeypatch):
@@ -73,8 +73,9 @@ async def test_curl_waits_beyond_the_request_timeout_and_displaces_a_scheduled_b
         await back_up(client)
         execute(database, "DELETE FROM note")
         monkeypatch.setattr(api, "REQUEST_TIMEOUT", 3)
-        delay(monkeypatch, "restore", lambda: asyncio.sleep(api.REQUEST_TIMEOUT + 1))
-        delay(monkeypatch, "backup", asyncio.Event().wait)
+        monkeypatch.setattr(restore, "CHOICE_WAIT", 1)
+        delay(monkeypatch, "restore_file", lambda: asyncio.sleep(api.REQUEST_TIMEOUT + 1))
+        delay(monkeypatch, "back_up_file", asyncio.Event().wait)
         scheduled = backups.start_backup(Operation("Backup", "nightly", is_scheduled=True), {})
         arguments = (str(client.make_url(BACKUPS)), "--noproxy", "*", "-d", json.dumps(RESTORE))
         curl = await asyncio.create_subprocess_exec("curl", *arguments, stdout=asyncio.subprocess.PIPE)
@@ -95,7 +96,7 @@ async def test_the_body_shows_a_failure(database):
 async def test_an_answer_before_the_end_and_a_client_that_leaves(waits, prefer, monkeypatch):
     release = asyncio.Event()
     key = {"Idempotency-Key": "once"}
-    delay(monkeypatch, "restore", release.wait)
+    delay(monkeypatch, "restore_file", release.wait)
     async with serve(store="backups", waits=waits) as (client, _, _):
         await back_up(client)
         answer = await post(client, RESTORE, Prefer=prefer, **key)

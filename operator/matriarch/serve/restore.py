@@ -18,6 +18,7 @@ from matriarch.local.ownership.handover import hand_over
 from matriarch.local.restore import rollback
 from matriarch.local.restore.request import Request
 from matriarch.local.restore.sources import Sources
+from matriarch.local.transfer import require_application_restored
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import new_id
 from matriarch.serve.operations import Operation
@@ -68,6 +69,7 @@ class Restore:
         messages += [f"The replaced rows are kept in the schema {name}." for name in result.kept_schemas]
         messages += sources.tracker.warnings
         if request.is_project:
+            require_application_restored(request.task, result)
             messages += await hand_over(Project.find(), sources.specs, request.url, self._operation.manifest)
         messages += await rollback.back_up_restored(sources, request.url, stores)
         return " ".join(messages)

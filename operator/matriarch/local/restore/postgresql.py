@@ -27,7 +27,7 @@ from matriarch.local.restore.recovery import Recovery
 from matriarch.local.restore.request import Request
 from matriarch.local.restore.sources import Sources
 from matriarch.local.server_facts import server_facts
-from matriarch.local.transfer import Transfer, require_application_restored, selected_databases
+from matriarch.local.transfer import Transfer, selected_databases
 from matriarch.repository.emptied import read_emptying_at
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import require_engine
@@ -69,18 +69,14 @@ async def choose(sources: Sources, request: Request) -> Choice:
 
 
 async def apply(sources: Sources, request: Request, choice: Choice) -> RestoreResult:
-    """Warnings go to the tracker."""
+    """Warnings go to the tracker. For a project, pass the result to `require_application_restored`."""
     server = Server.from_url(request.url)
     if choice.recovery is None:
         task = _build_task(server, choice.opened, request)
-        done = await load(server, sources.transfer(sources.open_cluster()), task, is_project=request.is_project)
-    else:
-        task, done = await _recover_and_load(server, sources, request, choice.recovery)
-        body = choice.opened.body
-        done = replace(done, backup_id=body.id, backup_name=body.name, state_time=choice.state_time)
-    if request.is_project:
-        require_application_restored(task, done)
-    return done
+        return await load(server, sources.transfer(sources.open_cluster()), task, is_project=request.is_project)
+    done = await _recover_and_load(server, sources, request, choice.recovery)
+    body = choice.opened.body
+    return replace(done, backup_id=body.id, backup_name=body.name, state_time=choice.state_time)
 
 
 async def _find_logical(sources: Sources, request: Request) -> OpenedManifest:
@@ -136,9 +132,7 @@ async def load(server: Server, transfer: Transfer, task: RestoreTask, *, is_proj
         raise
 
 
-async def _recover_and_load(
-    server: Server, sources: Sources, request: Request, recovery: Recovery
-) -> tuple[RestoreTask, RestoreResult]:
+async def _recover_and_load(server: Server, sources: Sources, request: Request, recovery: Recovery) -> RestoreResult:
     source = recovery.source
     try:
         async with time_limit(request.timeout, sources.tracker, sources.stop), scratch_export(source) as export:
@@ -150,7 +144,7 @@ async def _recover_and_load(
                 await in_thread(lambda: _refuse_if_emptied(opened, sources, recovery))
             task = _build_task(server, opened, request)
             transfer = Transfer(export.store, (export.key,), sources.tracker, sources.stop)
-            return task, await load(server, transfer, task, is_project=request.is_project)
+            return await load(server, transfer, task, is_project=request.is_project)
     except TimeoutError as error:
         raise Refused(f"{error}, so the restore did not finish. Raise --timeout.", reason=Reason.TIMED_OUT) from None
 

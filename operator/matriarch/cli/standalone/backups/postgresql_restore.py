@@ -20,7 +20,7 @@ from matriarch.common.plural import counted
 from matriarch.jobs.result import RestoreResult
 from matriarch.local.restore import postgresql as restores
 from matriarch.local.restore.request import Request
-from matriarch.local.transfer import selected_databases
+from matriarch.local.transfer import require_application_restored, selected_databases
 from matriarch.sql.server import Server
 
 
@@ -51,6 +51,8 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
         done = access.run(restores.apply(access, request, choice))
         subject = choice.description[0].upper() + choice.description[1:] if choice.state_time else choice.description
         _show_restored(subject, done, access.tracker.warnings, options)
+        if is_project:
+            require_application_restored(request.task, done)
 
 
 def _recovered_names(server: Server, request: Request) -> str:
