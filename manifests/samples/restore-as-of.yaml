@@ -13,7 +13,6 @@ spec:
         credentials:
           secretName: ledger-s3-read
       cluster: prod/ledger-7412345678901234567
-      method: physical # default: logical
       keySecret:
         name: ledger-backup-key
       asOf: "2026-03-01T14:05:00Z"

@@ -14,9 +14,9 @@ spec:
         region: eu-central-1
         credentials:
           secretName: orders-s3
-      # The source cluster's folder under the prefix. Its newest backup is restored unless you set `backupId`.
+      # The source cluster's folder under the prefix. Its latest data is restored, with any archived WAL. To stop
+      # at the end of one backup, set `backupId`, and also `method: physical` if it is physical.
       cluster: prod/orders-7523894512345678901
-      method: physical # default: logical
       # Create it from your copy of the key:
       #   kubectl create secret generic orders-backup-key --from-file=key=KEYFILE
       keySecret:

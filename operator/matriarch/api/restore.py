@@ -61,8 +61,8 @@ class ScheduleRef(Model):
     """A BackupSchedule in the same namespace."""
 
     name: ObjectName
-    """Uses its newest good Backup or, with a recovery target, the newest physical one that ended before it. For `xid`,
-    `name` or a target older than every Backup object, the newest Backup's folder in the store is searched.
+    """Restores the latest data of its cluster. With a recovery target, uses its newest physical Backup that ended
+    before it. For `xid`, `name` or a target older than every Backup object, the store is searched.
     """
 
 
@@ -83,13 +83,13 @@ class RestoreStore(Model):
     `recoveryTarget` then defaults to `latest`, and `cluster` is needed only if several clusters had that name.
     """
     backup_id: Annotated[str, Field(min_length=1, max_length=200, pattern=r"^[-_.:%a-zA-Z0-9]+$")] | None = None
-    """Backup ID or file name (extensions optional). Defaults to the newest complete backup, or the newest good one that
+    """Backup ID or file name (extensions optional). Defaults to the latest data, or to the newest good backup that
     ended before the recovery target. If that is unknown, as for `name`, the oldest with continuous WAL is used; an ID
     is then faster.
     """
     method: Literal["logical", "physical", "pages", "litestream"] | None = None
-    """Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `pages` and `litestream` read the
-    shipped changes of a SQLite cluster, and need `recoveryTarget`.
+    """Defaults to `physical` with `recoveryTarget`, to `logical` with `backupId`, and otherwise to the one with the
+    latest data. `pages` and `litestream` read the shipped changes of a SQLite cluster, and need `recoveryTarget`.
     """
     key_secret: EncryptionKeyRef | None = None
     """The backup's encryption key. Required unless it is unencrypted."""
@@ -328,8 +328,8 @@ class RestoreSpec(OneShot):
     source: RestoreSource
     target: RestoreTarget
     recovery_target: RecoveryTarget | None = None
-    """Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is replayed. For
-    SQLite, `time` and `to: latest` restore the shipped changes of the source's cluster.
+    """Target for point-in-time recovery (PITR) of a physical backup. If unset, a named backup is restored to its end,
+    and any other source to its latest data. For SQLite, `time` and `to: latest` restore the shipped changes.
     """
     in_place: InPlace | None = None
     database: Annotated[str, Field(min_length=1, max_length=63)] | None = None
@@ -517,9 +517,21 @@ class RestoredPoint(Model):
     created_at: Time
 
 
+class ResolvedSource(Model):
+    """Where the latest data was found, for a Restore that names neither a backup nor a recovery target."""
+
+    backup: str | None = None
+    """The Backup, for `source.schedule`."""
+    method: str | None = None
+    """The method, for `source.store`."""
+    replays: bool
+    """Whether the archived changes are replayed, as with `recoveryTarget.to: latest`."""
+
+
 class RestoreStatus(Status):
     """Observed state of the restore."""
 
+    resolved: ResolvedSource | None = None
     backup_name: str | None = None
     """File name of the backup being restored."""
     checked: CheckedBackup | None = None

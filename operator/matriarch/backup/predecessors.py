@@ -2,6 +2,8 @@
 
 A restored cluster leaves a succession record in `<namespace>/<cluster>-successions/<uid>.json`, beside the folders. A
 missing or damaged record cannot select a wrong folder: the next search then finds several candidates, and stops.
+
+A Restore that names only a store uses the same rules to find the latest data within one folder.
 """
 
 from __future__ import annotations
@@ -57,10 +59,15 @@ class _Contents:
 
 
 def run(job: Job, task: PredecessorTask) -> Result:
+    if task.action == "latest":
+        method = _latest_method(job, task)
+        return job.completed(f"The method {method} restores the latest data.", latest_method=method)
     job.store.check()
     cluster = job.spec.cluster
     names = folders_of_name(job.store, cluster.namespace, cluster.name)
-    contents = {name: _read_folder(job, name) for name in names}
+    contents = {
+        name: _read_folder(job, name, open_store(job.spec.required_store.below(name), job.stop)) for name in names
+    }
     folders = [c.folder for c in contents.values() if cluster.uid not in c.folder.cluster_uids]
     current = contents.get(f"{cluster.namespace}/{cluster.name}-{cluster.system_identifier}")
     if current is not None and current.folder.cluster_uids - {cluster.uid}:
@@ -69,6 +76,42 @@ def run(job: Job, task: PredecessorTask) -> Result:
     if task.action == "record":
         return _record_succession(job, task, folders)
     return _search(job, task, folders, contents)
+
+
+def _latest_method(job: Job, task: PredecessorTask) -> str:
+    """Raises Refused if the latest data cannot be restored. The Restore's check reports any other problem."""
+    store, folder = job.find_cluster()
+    recent = ManifestIndex(store).recent()
+    if not recent:
+        return "litestream" if any(store.list("litestream")) else "logical"
+    if recent[0].body.sqlite is not None:
+        return _latest_sqlite_method(store, recent)
+
+    contents = _read_folder(job, folder or "", store)
+    backups = list(_newest_backups(contents))
+    chosen = _latest_backup(job, contents, [backup.manifest for backup in backups if backup.is_good])
+    if chosen is None:
+        return backups[0].manifest.body.kind
+    open_trusted(store, chosen, job.keys, allow_unencrypted=task.allow_unencrypted)
+    advice = "Choose one with source.store.backupId in a new Restore."
+    require_not_emptied(store, contents.index, chosen, job.keys, advice)
+    candidate = Candidate(folder=contents.folder.name, until=_data_time(chosen))
+    if lost_until := _without_bad_backups(job, contents, candidate, chosen, backups).lost_until:
+        raise Refused(
+            f"The writes until {lost_until} need a bad backup. The newest good one is {chosen.body.id}. {advice}",
+            reason="LastBackupUnrestorable",
+        )
+    return chosen.body.kind
+
+
+def _latest_sqlite_method(store: Store, recent: list[Manifest]) -> str:
+    """A restore of changed pages also considers every backup. Litestream's files may end before the newest one."""
+    if (shipped := max((entry.modified for entry in store.list("litestream")), default=None)) is not None:
+        times = [parse_timestamp(manifest.body.started) for manifest in recent]
+        times += [entry.modified for entry in store.list("pages")]
+        if shipped > max(times):
+            return "litestream"
+    return "pages" if any(store.list("pages")) else "logical"
 
 
 def _record_succession(job: Job, task: PredecessorTask, folders: list[Folder]) -> Result:
@@ -110,8 +153,7 @@ def _read_records(job: Job) -> Iterator[Succession]:
             log.warning("ignoring the damaged succession record %s", entry.key)
 
 
-def _read_folder(job: Job, name: str) -> _Contents:
-    store = open_store(job.spec.required_store.below(name), job.stop)
+def _read_folder(job: Job, name: str, store: Store) -> _Contents:
     index = ManifestIndex(store)
     recent = index.recent()
     uids = _cluster_uids(index, index.keys) | {manifest.body.origin.cluster_uid for manifest in recent}
@@ -187,8 +229,7 @@ def _describe(job: Job, task: PredecessorTask, contents: _Contents) -> Candidate
     try:
         if task.action == "search":
             _require_usable(job, task, contents, manifest)
-            if newer := [m for m in bad if m.body.sequence > body.sequence or m.body.kind != body.kind]:
-                candidate = _without_bad_backups(job, contents, candidate, manifest, newer)
+            candidate = _without_bad_backups(job, contents, candidate, manifest, backups)
     except (Refused, Corrupt) as error:
         problem = str(error).encode()[:_MAX_PROBLEM].decode(errors="ignore")
         return replace(candidate, reason=reason_of(error), problem=problem)
@@ -196,9 +237,13 @@ def _describe(job: Job, task: PredecessorTask, contents: _Contents) -> Candidate
 
 
 def _without_bad_backups(
-    job: Job, contents: _Contents, candidate: Candidate, chosen: Manifest, bad: list[Manifest]
+    job: Job, contents: _Contents, candidate: Candidate, chosen: Manifest, backups: list[StoredBackup]
 ) -> Candidate:
-    """Pin the chosen backup, and report the writes that only the bad ones have."""
+    """Pin the chosen backup if a bad one might be preferred, and report the writes that only the bad ones have."""
+    bad = [backup.manifest for backup in backups if not backup.is_good]
+    bad = [m for m in bad if m.body.sequence > chosen.body.sequence or m.body.kind != chosen.body.kind]
+    if not bad:
+        return candidate
     until = _data_time(chosen)
     later = [m for m in bad if _data_end(m).lsn > _data_end(chosen).lsn]
     preferred = _latest_backup(job, contents, [*bad, chosen])

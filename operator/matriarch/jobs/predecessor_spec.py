@@ -9,7 +9,9 @@ from matriarch.common.records import Record
 
 class PredecessorTask(Record, kw_only=True):
     # list: find the candidates, without a key. search: also open their backups. record: write a Succession.
-    action: Literal["list", "search", "record"]
+    # latest: find the method that restores the latest data of the one folder that a Restore names.
+    action: Literal["list", "search", "record", "latest"]
+    allow_unencrypted: bool = False  # latest
     requested: str | None = None  # spec.bootstrap.fromFolder
     database: str | None = None  # search: the application's database, which the backup should contain
     key_secret: str | None = None  # search: the name of the key's Secret, for messages; None if encryption is disabled

@@ -218,6 +218,7 @@ class Result(Record, kw_only=True):
     shipped: ShippedResult | None = None
     located: Located | None = None
     predecessor: SearchResult | None = None
+    latest_method: str | None = None  # a value of a Restore's `source.store.method`
     migration: MigrationResult | None = None
 
     def shows_bad_backup(self) -> bool:

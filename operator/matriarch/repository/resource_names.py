@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.choice import SourceCluster, choose_backup
+from matriarch.decide.backup.choice import BackupChoice, SourceCluster, choose_backup, choose_latest
 from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.restore.pitr import Target
 from matriarch.repository.names import BackupCandidate, find, parse
@@ -14,19 +14,22 @@ from matriarch.repository.names import BackupCandidate, find, parse
 
 def find_resource(
     selector: str, backups: Sequence[BackupRecord], target: Target | None, cluster: SourceCluster
-) -> BackupRecord:
-    """Return the Backup resource that `selector` names, or that `latest` means for this target. Raises Refused.
+) -> BackupChoice:
+    """Return the Backup resource that `selector` names, and the recovery target for it. Raises Refused.
 
     A resource's name matches in any phase, because a Restore waits for it. The other forms match only complete Backups.
     """
     if named := next((backup for backup in backups if backup.name == selector), None):
-        return named
+        return BackupChoice(named, target)
+    if selector == "latest" and target is None:
+        return choose_latest(backups, cluster)
     if selector == "latest":
-        return choose_backup(backups, target, cluster)
+        return BackupChoice(choose_backup(backups, target, cluster), target)
     by_file = {file: backup for backup in backups if backup.is_complete and (file := parse(backup.file))}
     if not by_file:
         raise Refused(
             f"There is no Backup {selector}, and no complete Backup that the name could refer to.",
             reason=Reason.BACKUP_NOT_FOUND,
         )
-    return by_file[find(selector, [BackupCandidate(file, backup.name) for file, backup in by_file.items()])]
+    candidates = [BackupCandidate(file, backup.name) for file, backup in by_file.items()]
+    return BackupChoice(by_file[find(selector, candidates)], target)

@@ -62,8 +62,9 @@ RESTORE: Mapping[str, Field] = {
     "backupId": Field(
         "The backup to restore: its file name with or without extensions, its id, the Backup's name, "
         "`latest`, or a date followed by the start of the id or of the time, such as "
-        "`backup-2024-01-15-123456`, if that matches exactly one backup. With `recoveryTarget.time`, `latest` is "
-        "the newest backup from which that time can be reached.",
+        "`backup-2024-01-15-123456`, if that matches exactly one backup. `latest` restores the stated recovery "
+        "point, with any archived changes. With `recoveryTarget.time`, it is the newest backup from which that time "
+        "can be reached.",
         needed=True,
     ),
     "target": Field("The name of a new cluster. By default, the data of `cluster` is replaced in place."),

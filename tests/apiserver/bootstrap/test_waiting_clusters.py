@@ -12,7 +12,13 @@ from matriarch.resources import names
 from matriarch.resources.config import KEY as CONFIG
 from tests.apiserver.backup_world import KEY_TEXT, S3, backup_result, failed_result, status_and_reason, task_of, world
 from tests.apiserver.cluster_world import SPEC
-from tests.apiserver.jobs.restores import complete_verify_job, create_cluster_with_backup, restore_result, step_states
+from tests.apiserver.jobs.restores import (
+    complete_search_job,
+    complete_verify_job,
+    create_cluster_with_backup,
+    restore_result,
+    step_states,
+)
 from tests.apiserver.recovery_world import backup_file
 from tests.apiserver.sqlite_world import reconcile, require_object, start_pod
 from tests.unit.support.member_folders import SHARDS, MemberFolders
@@ -83,7 +89,7 @@ async def test_the_named_restore_fills_a_waiting_sqlite_cluster(world, tmp_path,
     name = restore["metadata"]["name"]
     assert restore["spec"]["source"]["store"]["cluster"] == store.name(1)
 
-    await world.reconcile("Restore", name)
+    await complete_search_job(world, name, "logical")
     await world.complete_job((await world.jobs("verify"))[0], backup_result(SQLITE_FILE, task="verify"))
     await world.reconcile("Restore", name)
     for _ in range(2):

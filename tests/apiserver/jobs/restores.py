@@ -22,6 +22,15 @@ async def create_cluster_with_backup(world: World) -> None:
     assert (await world.reconcile("Backup", "good"))["status"]["phase"] == "Complete"
 
 
+async def complete_search_job(world: World, name: str, method: str) -> Object:
+    """Complete the Job that searches a store for the latest data, and return the reconciled Restore."""
+    await world.reconcile("Restore", name)
+    (job,) = (job for job in await world.jobs("predecessor") if "-latest-" in job["metadata"]["name"])
+    found = Result(ok=True, task="predecessor", reason=Reason.COMPLETED, message="ok", latest_method=method)
+    await world.complete_job(job, found)
+    return await world.reconcile("Restore", name)
+
+
 async def complete_verify_job(world: World, name: str) -> Object:
     """Complete the Restore's verification Job, and return the reconciled Restore."""
     await world.reconcile("Restore", name)

@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from matriarch.common.errors import Refused
-from matriarch.decide.backup.choice import SourceCluster, choose_backup
+from matriarch.decide.backup.choice import SourceCluster, choose_backup, choose_latest
 from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.restore.pitr import Target
@@ -87,7 +87,7 @@ async def test_latest_is_ambiguous_unless_a_recovery_target_decides(world):
     await back_up(world, "empty", 2, 0, backupName=file, systemIdentifier="7")
     backups = parse_backups(await backups_of(world.kube, world.namespace, "orders"))
     with pytest.raises(Refused) as refusal:
-        choose_backup(backups, None, SourceCluster())
+        choose_latest(backups, SourceCluster())
     assert refusal.value.reason == "BackupAmbiguous"
     assert choose_backup(backups, Target("latest"), SourceCluster()).name == "empty"
 

@@ -24,6 +24,7 @@ from tests.apiserver.backup_world import (
 )
 from tests.apiserver.jobs.restores import (
     FILE,
+    complete_search_job,
     complete_verify_job,
     create_cluster_with_backup,
     restore_result,
@@ -100,7 +101,7 @@ async def test_restore_from_a_store_without_the_source_cluster(world: World) -> 
     await world.create("Secret", "old-key", stringData={"key": KEY_TEXT})
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
     await world.create("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
-    restore = await world.reconcile("Restore", "back")
+    await complete_search_job(world, "back", "logical")
     (job,) = await world.jobs("verify")
     task = task_of(job)
     assert task.store.s3 is not None
@@ -147,7 +148,7 @@ async def test_verify_job_uses_the_image_and_memory_of_the_new_cluster(world: Wo
     overrides = {"image": "there/postgres:17", "imagePullSecrets": [{"name": "new"}]}
     target = {"cluster": "other", "overrides": {**overrides, "backup": {"stores": [], "jobMemory": "3Gi"}}}
     await world.create("Restore", "lost", {"source": {"store": store}, "target": target})
-    await world.reconcile("Restore", "lost")
+    await complete_search_job(world, "lost", "logical")
     jobs = [j for j in await world.jobs("verify") if j["metadata"]["name"] != job["metadata"]["name"]]
     assert [pod_settings(j) for j in jobs] == [("there/postgres:17", [{"name": "new"}], "3Gi")]
 
@@ -188,7 +189,7 @@ async def test_database_name_that_the_spec_forbids_is_omitted_and_reported(world
     store = {"s3": S3["s3"], "cluster": f"prod/orders-{SYSTEM}", "keySecret": {"name": "old-key"}}
     await world.create("Secret", "old-key", stringData={"key": KEY_TEXT})
     await world.create("Restore", "back", {"source": {"store": store}, "target": {"cluster": "again"}})
-    await world.reconcile("Restore", "back")
+    await complete_search_job(world, "back", "logical")
     (job,) = await world.jobs("verify")
     checked = backup_result(FILE, task="verify")
     assert checked.backup is not None

@@ -173,7 +173,7 @@ async def test_failed_verification_creates_no_cluster(world: World) -> None:
     ("target", "chosen"),
     [
         ({"to": "latest"}, 4),
-        (None, 4),
+        (None, 6),  # the cluster's latest data
         ({"time": "2026-03-01T04:10:00Z"}, 3),
         ({"time": "2026-03-01T04:10:01Z"}, 4),
         ({"lsn": "0/3000149"}, 3),

@@ -13,7 +13,7 @@ from tests.apiserver.sqlite_world import create_sqlite_cluster, reconcile, requi
 
 RESTORED = Result(ok=True, task="restore", reason=Reason.COMPLETED, message="Done.")
 FILE = "backup-2026-03-01T02:00:00.000Z-k3vq7m2xw4.{}.gz.enc"
-STORE = {"store": {"s3": S3["s3"]}}
+STORE = {"store": {"s3": S3["s3"], "method": "logical"}}
 
 
 @pytest.fixture(autouse=True)

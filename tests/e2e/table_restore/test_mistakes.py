@@ -98,5 +98,5 @@ def test_a_sqlite_table_is_restored_while_the_application_has_the_file_open(
     application.sql(NOTES)
     run_to_completion(cluster, "Backup", "base", {"cluster": "notes"})
     application.sql("UPDATE notes SET text = 'mistake'")
-    json_output(cluster, "restore", "--table", "notes", "--into-schema", "old")
+    json_output(cluster, "restore", "--backup", "base", "--table", "notes", "--into-schema", "old")
     assert application.sql("SELECT * FROM notes, old_notes") == [["mistake", "first"]]

@@ -22,7 +22,7 @@ def record(name: str, file: str, phase: str = "Complete") -> BackupRecord:
 
 
 def find_backup(reference: str, records: Iterable[BackupRecord]) -> BackupRecord:
-    return find_resource(reference, list(records), None, SourceCluster())
+    return find_resource(reference, list(records), None, SourceCluster()).backup
 
 
 NIGHTLY = record("nightly-20240115123456", "backup-2024-01-15T12:34:56.789Z-k3vq7m2xw4.sql.gz.enc")

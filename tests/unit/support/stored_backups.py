@@ -52,7 +52,7 @@ def add_backup(
     """Add a complete backup of the given age. `body_fields` overrides fields of its manifest."""
     finished = datetime.now(UTC) - timedelta(days=age_days)
     name = BackupName(finished, names.new_id())
-    path = f"logical/{name.file(compressed=True, encrypted=key is not None)}"
+    path = f"logical/{name.file(compressed=True, encrypted=key is not None, sqlite='sqlite' in body_fields)}"
     if body_fields.get("physical"):  # only its manifest is real
         suffix = ".enc" if key else ""
         path = f"physical/{name.id}/map.json.zst{suffix}"

@@ -154,9 +154,9 @@ spec:
                       type: object
                       properties:
                         name:
-                          description: Uses its newest good Backup or, with a recovery target, the newest physical one that
-                            ended before it. For `xid`, `name` or a target older than every Backup object, the newest Backup's
-                            folder in the store is searched.
+                          description: Restores the latest data of its cluster. With a recovery target, uses its newest physical
+                            Backup that ended before it. For `xid`, `name` or a target older than every Backup object, the
+                            store is searched.
                           maxLength: 253
                           minLength: 1
                           pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
@@ -513,16 +513,17 @@ spec:
                           pattern: ^([-a-z0-9]+/)?[-a-z0-9]+$
                           type: string
                         backupId:
-                          description: Backup ID or file name (extensions optional). Defaults to the newest complete backup,
-                            or the newest good one that ended before the recovery target. If that is unknown, as for `name`,
-                            the oldest with continuous WAL is used; an ID is then faster.
+                          description: Backup ID or file name (extensions optional). Defaults to the latest data, or to the
+                            newest good backup that ended before the recovery target. If that is unknown, as for `name`, the
+                            oldest with continuous WAL is used; an ID is then faster.
                           maxLength: 200
                           minLength: 1
                           pattern: ^[-_.:%a-zA-Z0-9]+$
                           type: string
                         method:
-                          description: Defaults to `physical` if `recoveryTarget` is set, otherwise to `logical`. `pages`
-                            and `litestream` read the shipped changes of a SQLite cluster, and need `recoveryTarget`.
+                          description: Defaults to `physical` with `recoveryTarget`, to `logical` with `backupId`, and otherwise
+                            to the one with the latest data. `pages` and `litestream` read the shipped changes of a SQLite
+                            cluster, and need `recoveryTarget`.
                           enum:
                             - logical
                             - physical
@@ -2182,8 +2183,9 @@ spec:
                       minLength: 1
                       type: string
                 recoveryTarget:
-                  description: 'Target for point-in-time recovery (PITR) of a physical backup. If unset, no archived WAL is
-                    replayed. For SQLite, `time` and `to: latest` restore the shipped changes of the source''s cluster.'
+                  description: 'Target for point-in-time recovery (PITR) of a physical backup. If unset, a named backup is
+                    restored to its end, and any other source to its latest data. For SQLite, `time` and `to: latest` restore
+                    the shipped changes.'
                   type: object
                   x-kubernetes-validations:
                     - message: set exactly one of to (latest or immediate), time, lsn, xid and name
@@ -2473,6 +2475,21 @@ spec:
                         description: Human-readable cause and next step.
                         maxLength: 4096
                         type: string
+                resolved:
+                  description: Where the latest data was found, for a Restore that names neither a backup nor a recovery target.
+                  required:
+                    - replays
+                  type: object
+                  properties:
+                    backup:
+                      description: The Backup, for `source.schedule`.
+                      type: string
+                    method:
+                      description: The method, for `source.store`.
+                      type: string
+                    replays:
+                      description: 'Whether the archived changes are replayed, as with `recoveryTarget.to: latest`.'
+                      type: boolean
                 backupName:
                   description: File name of the backup being restored.
                   type: string

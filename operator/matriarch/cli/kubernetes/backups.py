@@ -154,9 +154,11 @@ def make_restore(
             source = await _parent_or_self(kube, current_namespace, cluster) if options.in_place else cluster
             backups = parse_backups(await backups_of(kube, current_namespace, source))
             present = SourceCluster.parse(await kube.get("DatabaseCluster", current_namespace, source))
-            chosen = find_resource(wanted, backups, target, present).name
-            obj["spec"]["source"]["backup"]["name"] = chosen
-            note(f"{wanted} is Backup {chosen}")
+            choice = find_resource(wanted, backups, target, present)
+            spec["source"]["backup"]["name"] = choice.backup.name
+            if choice.target is not None:
+                spec["recoveryTarget"] = recovery_target(choice.target)
+            note(f"{wanted} is {_describe_source(spec)}")
         if tables:
             await get_cluster(kube, current_namespace, destination)
         elif not options.in_place and await kube.get("DatabaseCluster", current_namespace, destination) is not None:
@@ -181,6 +183,11 @@ def make_restore(
         )
     else:
         _report_result(restore, options)
+
+
+def _describe_source(spec: Object) -> str:
+    replays_all = spec.get("recoveryTarget") == {"to": "latest"}
+    return f"Backup {spec['source']['backup']['name']}{' and all archived changes' if replays_all else ''}"
 
 
 async def create_restore(kube: Kube, restore: Object) -> Object:

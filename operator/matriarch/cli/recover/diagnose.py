@@ -14,9 +14,9 @@ from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.common import pki
 from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError, Unavailable
+from matriarch.decide.backup.choice import SourceCluster
 from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.cluster import stale_status
-from matriarch.decide.objects import parse_time
 from matriarch.decide.recover.diagnosis import (
     Cluster,
     Diagnosis,
@@ -130,7 +130,6 @@ def read_cluster(cluster: Object) -> Cluster:
     password_sources = names.password_sources(cluster)
     return Cluster(
         uid=cluster["metadata"]["uid"],
-        created_at=parse_time(cluster["metadata"].get("creationTimestamp")),
         sqlite=spec.get("engine") == "sqlite",
         topology=TOPOLOGIES.get((spec.get("replication") or {}).get("mode", ""), ""),
         parent=(cluster["metadata"].get("labels") or {}).get(PARENT_LABEL, ""),
@@ -153,6 +152,7 @@ def read_cluster(cluster: Object) -> Cluster:
         password_sources=tuple(sorted(password_sources)),
         archive_store=archive.get("store") or (automatic.get("store", "") if automatic.get("proven") else ""),
         system_identifier=status.get("systemIdentifier") or "",
+        source=SourceCluster.parse(cluster),
         client_access=client_access(cluster),
         rto_objective=objectives.get("rtoSeconds"),
         rpo_objective=objectives.get("rpoSeconds"),

@@ -19,6 +19,7 @@ from matriarch.controller.bootstrap.state import is_searching
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.major_upgrade.data_version import with_reported_version
+from matriarch.decide.backup import recovery_point
 from matriarch.decide.backup.record import (
     BackupRecord,
     parse_backups,
@@ -335,12 +336,7 @@ def creation_order(backup: Object) -> tuple[datetime, str]:
 
 
 def stores_with_losses(context: BackupContext) -> set[str]:
-    """Return the names of the stores that have lost data.
-
-    None of their backups count, because it is not always known which are missing, and the rest may have been altered.
-    """
-    status = status_of(context.cluster_object)
-    return {s["name"] for s in (status.get("backup") or {}).get("stores") or () if s.get("lost")}
+    return set(recovery_point.stores_with_losses(status_of(context.cluster_object)))
 
 
 def shipped_until(context: BackupContext) -> datetime | None:

@@ -13,6 +13,7 @@ from matriarch.controller.backup.context import BackupContext, shipped_until, st
 from matriarch.controller.schedule.drill_status import latest
 from matriarch.decide.backup.encryption import has_only_key
 from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives, exposure
+from matriarch.decide.backup.recovery_point import covering_backup
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
@@ -98,8 +99,8 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
 
 
 def _start_of_newest_backup(context: BackupContext, lost_stores: set[str]) -> datetime | None:
-    usable = [backup for backup in context.own if backup.is_good and backup.store not in lost_stores]
-    return max((backup.started_at for backup in usable if backup.started_at), default=None)
+    newest = covering_backup(context.own, lost_stores)
+    return newest.started_at if newest is not None else None
 
 
 def _has_base_backup(context: BackupContext, lost_stores: set[str]) -> bool:

@@ -36,6 +36,7 @@ from matriarch.decide.database.libraries import PRELOADED_FOR
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import child_metadata, is_owned_by, status_of
 from matriarch.decide.restore.facts import RestoreStep
+from matriarch.decide.restore.latest import with_resolved_source
 from matriarch.decide.restore.scheduled_jobs import RESTORED_FROM
 from matriarch.decide.topology.members import wanted_members
 from matriarch.decide.verdict import Readiness, Verdict
@@ -195,7 +196,9 @@ async def _follow_member_restore(run: _Conversion) -> tuple[Restore, Verdict]:
     if part.phase is Phase.FAILED:
         raise Refused(f"Restore {part.name} failed: {part.message}", reason="MemberFailed")
     run.status.update({key: status[key] for key in ("backupName", "progress") if key in status})
-    return Restore.model_validate(restore), _working(f"Restore {part.name}: {part.message or 'not started yet.'}")
+    return Restore.model_validate(with_resolved_source(restore)), _working(
+        f"Restore {part.name}: {part.message or 'not started yet.'}"
+    )
 
 
 async def _cancel_member_restore(run: _Conversion) -> None:

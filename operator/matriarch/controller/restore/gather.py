@@ -80,11 +80,16 @@ def _mode(restore: Restore, source: RestoreSourceState) -> Mode:
     return Mode.of(physical=source.physical if begun is None else begun, in_place=restore.spec.in_place is not None)
 
 
-async def read_restore(env: Env, resource: Object, restore: Restore, operations: tuple[Operation, ...]) -> RestoreView:
-    """Read the source and the target, and determine the mode and the current step."""
+async def read_restore(
+    env: Env, resource: Object, restore: Restore, operations: tuple[Operation, ...], unresolved: Verdict | None
+) -> RestoreView:
+    """Read the source and the target, and determine the mode and the current step.
+
+    `unresolved` is why the source of the latest data is not known.
+    """
     status = restore.status
     context = await gather(restore.metadata.namespace, restore.spec.target.cluster, env)
-    source = await source_of(restore, env)
+    source = RestoreSourceState(verdict=unresolved) if unresolved else await source_of(restore, env)
     mode = _mode(restore, source)
     step = current_step(restore, mode)
 

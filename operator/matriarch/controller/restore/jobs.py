@@ -9,18 +9,21 @@ from matriarch.common.errors import Refused
 from matriarch.common.units import quantity
 from matriarch.controller.backup.context import BackupContext
 from matriarch.controller.env import Env
-from matriarch.controller.jobs.template import identity, job_template, memory_limit
+from matriarch.controller.jobs.template import identity, image, job_template, memory_limit
 from matriarch.controller.restore.physical import recovery_target_of, source_wal_of
 from matriarch.controller.restore.source import RestoreSourceState
 from matriarch.controller.sqlite import shipped_restore
 from matriarch.decide.backup.memory import restore_memory
 from matriarch.decide.ha import lease_codec
 from matriarch.jobs.live_spec import UndoTask
+from matriarch.jobs.predecessor_spec import PredecessorTask
 from matriarch.jobs.spec import RecoverTask, RestoreTask, TablesTask, VerifyTask
 from matriarch.kube.client import Object
 from matriarch.postgres.server_spec import ServerSpec
 from matriarch.resources import names
 from matriarch.resources.jobs.job import MEMBER_PATH, JobTemplate
+
+_Task = PredecessorTask | VerifyTask | RestoreTask | RecoverTask | TablesTask | UndoTask
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,9 +41,7 @@ class RestoreJobs:
     def primary(self) -> str:
         return names.write_host(self.context.name, self.context.namespace)
 
-    def template(
-        self, task: VerifyTask | RestoreTask | RecoverTask | TablesTask | UndoTask, server: ServerSpec | None = None
-    ) -> JobTemplate:
+    def template(self, task: _Task, server: ServerSpec | None = None) -> JobTemplate:
         """A new cluster has no ServiceAccount yet, so the Job then reports its progress with the source cluster's."""
         source = self.source
         assert source.place is not None
@@ -60,6 +61,14 @@ class RestoreJobs:
         if not source.files:
             return template
         return replace(template, memory=max(template.memory, restore_memory(source.files), key=quantity))
+
+    def search(self) -> JobTemplate:
+        """Return the Job that finds by which method a store's latest data is restored."""
+        template = self.template(PredecessorTask(action="latest"))
+        if self.context.cluster is None:
+            template = _with_new_cluster_settings(template, self.restore, self.source)
+        # `spec.image` may be older than this search, which needs nothing from it.
+        return replace(template, image=image(self.env, None))
 
     def check(self, *, physical: bool) -> JobTemplate:
         """Return the read-only Job that checks that the backup exists and can reach the recovery target."""
@@ -144,9 +153,9 @@ def _with_new_cluster_settings(template: JobTemplate, restore: Restore, source: 
     """
     given = [restore.spec.target.overrides, source.cluster.spec if source.cluster is not None else None]
     secrets = next((g.image_pull_secrets for g in given if g is not None and g.image_pull_secrets is not None), [])
-    image = next((g.image for g in given if g is not None and g.image), template.image)
+    new_image = next((g.image for g in given if g is not None and g.image), template.image)
     backup = next((g.backup for g in given if g is not None and g.backup is not None), None)
     memory = memory_limit(template.memory, backup)
     se_linux = next((g.se_linux_options for g in given if g is not None and g.se_linux_options), None)
     pull_secrets = tuple(secret.name for secret in secrets)
-    return replace(template, image=image, pull_secrets=pull_secrets, memory=memory, se_linux_options=se_linux)
+    return replace(template, image=new_image, pull_secrets=pull_secrets, memory=memory, se_linux_options=se_linux)

@@ -22,6 +22,7 @@ from matriarch.controller.reconcile import reconciles
 from matriarch.controller.restore import application, credentials
 from matriarch.controller.restore.deleted_roles import disable_late_deletions
 from matriarch.controller.restore.gather import read_restore
+from matriarch.controller.restore.latest import resolve_latest
 from matriarch.controller.restore.modes import SEQUENCES, Step
 from matriarch.controller.restore.status import restore_status
 from matriarch.controller.restore.view import RestoreView
@@ -51,14 +52,16 @@ async def reconcile_restore(key: Key, env: Env) -> float | None:
         await _release_finished(env, resource, restore)
         return None
 
-    if restore.spec.is_whole:  # otherwise the check refuses members
-        if is_conversion(restore):
-            return await reconcile_conversion(resource, restore, env)
-        if await topology_restore.concerns_members(restore, env):
-            return await topology_restore.reconcile_restore(resource, restore, env)
+    # The check refuses a Restore of a part that converts, or that concerns members.
+    if restore.spec.is_whole and is_conversion(restore):
+        return await reconcile_conversion(resource, restore, env)
+    resource, unresolved = await resolve_latest(env, resource)
+    restore = Restore.model_validate(resource)
+    if restore.spec.is_whole and unresolved is None and await topology_restore.concerns_members(restore, env):
+        return await topology_restore.reconcile_restore(resource, restore, env)
     may_start = restore.spec.in_place is not None and restore.status.phase != Phase.RUNNING
     async with admission(env, key.namespace, restore.spec.target.cluster, needed=may_start) as operations:
-        view = await read_restore(env, resource, restore, operations)
+        view = await read_restore(env, resource, restore, operations, unresolved)
         plan = await _advance(env, view)
         await _clean_up(env, view, plan)
     return plan.requeue.total_seconds() if plan.requeue is not None else None

@@ -12,7 +12,6 @@ from matriarch.api.cluster.defaults import fill, shipping_settings
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import Restore
 from matriarch.common.errors import Refused
-from matriarch.common.reasons import Reason
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import (
@@ -133,21 +132,32 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     if checked := newest_backup(backup for backup in backups if backup.file == restore.status.backup_name):
         return await _from_backup(restore, checked.name, env)
 
-    schedule = await env.kube.get("BackupSchedule", namespace, name)
-    clusters = {backup.cluster for backup in backups}
-    if schedule is not None:  # the schedule may have pointed at another cluster before
-        backups = [backup for backup in backups if backup.cluster == schedule["spec"]["cluster"]]
-    elif not backups:
-        return _missing_backup(
-            f"There is no BackupSchedule {name} in this namespace, and no good Backup from it. Create it, "
-            "or create a new Restore with another source."
-        )
-    elif len(clusters) > 1:
-        return _missing_backup(
+    cluster = await cluster_of_schedule(env, namespace, name)
+    if isinstance(cluster, Verdict):
+        return RestoreSourceState(verdict=cluster, physical=True)
+    # The schedule may have pointed at another cluster before.
+    return await _choose_scheduled(restore, name, [backup for backup in backups if backup.cluster == cluster], env)
+
+
+async def cluster_of_schedule(env: Env, namespace: str, name: str) -> str | Verdict:
+    """Return the name of the cluster that a BackupSchedule backs up. Its Backups show that once it is deleted."""
+    if (schedule := await env.kube.get("BackupSchedule", namespace, name)) is not None:
+        return str(schedule["spec"]["cluster"])
+    listed = parse_backups(await env.kube.list("Backup", namespace, {SCHEDULE_LABEL: name}))
+    parents = [backup for backup in listed if "members" in backup.status]
+    clusters = {backup.cluster for backup in parents or listed if backup.can_attempt_restore}
+    if len(clusters) == 1:
+        return clusters.pop()
+    message = (
+        f"There is no BackupSchedule {name} in this namespace, and no good Backup from it. Create it, "
+        "or create a new Restore with another source."
+    )
+    if clusters:
+        message = (
             f"BackupSchedule {name} no longer exists, and its Backups belong to several clusters "
             f"({', '.join(sorted(clusters))}): name a Backup in a new Restore."
         )
-    return await _choose_scheduled(restore, name, backups, env)
+    return Verdict.working("MissingBackup", message)
 
 
 async def _choose_scheduled(restore: Restore, name: str, backups: list[BackupRecord], env: Env) -> RestoreSourceState:
@@ -179,7 +189,7 @@ async def _choose_scheduled(restore: Restore, name: str, backups: list[BackupRec
         if restore.status.backup_name is None:
             chosen = await _choose(restore, backups, env)
     except Refused as refusal:
-        if refusal.reason in (Reason.BACKUP_AMBIGUOUS, DATA_REPLACED):
+        if refusal.reason == DATA_REPLACED:
             source = await _from_backup(restore, newest.name, env)
             verdict = Verdict.stalled(refusal.reason, f"{refusal} Use source.backup in a new Restore.")
             return replace(source, verdict=source.verdict or verdict)
@@ -199,14 +209,19 @@ async def _choose(restore: Restore, backups: list[BackupRecord], env: Env) -> Ba
     target = target_of(restore)
     if target is None and restore.spec.recovery_target is not None:
         return None
-    if (target is None or target.kind == "immediate") and (restore.spec.in_place or restore.spec.tables):
-        # A backup that finished after the Restore was created may contain the damage that it is meant to undo.
-        created_at = datetime.fromisoformat(restore.metadata.creation_timestamp)
-        backups = [b for b in backups if b.is_good and b.finished_at and b.finished_at <= created_at] or backups
+    if target is None or target.kind == "immediate":
+        backups = taken_before(restore, backups)
     present = SourceCluster.parse(await env.kube.get("DatabaseCluster", namespace, cluster))
-    history = parse_backups(await backups_of(env.kube, namespace, cluster)) if target is None else None
-    chosen = choose_backup(backups, target, present, history=history)
+    chosen = choose_backup(backups, target, present)
     return None if target is not None and target.kind in FOUND_BY_REPLAY else chosen
+
+
+def taken_before(restore: Restore, backups: list[BackupRecord]) -> list[BackupRecord]:
+    """A backup that finished after a Restore into an existing cluster may contain the damage that it is to undo."""
+    if not (restore.spec.in_place or restore.spec.tables):
+        return backups
+    created_at = datetime.fromisoformat(restore.metadata.creation_timestamp)
+    return [b for b in backups if b.is_good and b.finished_at and b.finished_at <= created_at] or backups
 
 
 def target_of(restore: Restore) -> Target | None:

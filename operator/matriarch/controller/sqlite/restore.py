@@ -12,6 +12,7 @@ from matriarch.controller.jobs.lifecycle import expire_soon
 from matriarch.controller.restore.source import RestoreSourceState, source_of
 from matriarch.decide.objects import has_ended
 from matriarch.decide.restore.facts import RestoreStep, SqliteRestoreFacts
+from matriarch.decide.restore.latest import with_resolved_source
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.sqlite.restore import unsupported_field
 from matriarch.kube.client import Object
@@ -58,7 +59,7 @@ async def pods_using_volume(env: Env, namespace: str, cluster: str) -> tuple[str
 
 async def node_of_source(env: Env, restore: Object) -> str | None:
     """Return the node of the local store that a Restore reads. Its Job must mount both that volume and the new one."""
-    location = (await source_of(Restore.model_validate(restore), env)).place
+    location = (await source_of(Restore.model_validate(with_resolved_source(restore)), env)).place
     if location is None or (claim := store.claim(location)) is None:
         return None
     return node_of(await env.kube.get("PersistentVolumeClaim", restore["metadata"]["namespace"], claim))

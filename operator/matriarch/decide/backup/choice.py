@@ -1,7 +1,8 @@
 """Choose the Backup for a restore that names none. Pure.
 
-The command, the REST API, a Restore from a schedule, `undo` and `recover` all call `choose_backup`. It knows only what
-the resources record. `restore/base_choice.py` makes the same choice from a store's manifests and WAL.
+The command, the REST API, a Restore from a schedule, `undo` and `recover` all call `choose_latest`, or
+`choose_backup` if they have a recovery target. These know only what the resources record. `restore/base_choice.py`
+makes the same choice from a store's manifests and WAL.
 """
 
 from __future__ import annotations
@@ -14,17 +15,20 @@ from datetime import datetime, timedelta
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.typed_time import to_rfc3339
+from matriarch.decide.backup import recovery_point
 from matriarch.decide.backup.emptied_cluster import emptying_of
+from matriarch.decide.backup.encryption import has_only_key
 from matriarch.decide.backup.record import BackupRecord, finish_order, newest_backup
 from matriarch.decide.backup.recoverable import archive_store
-from matriarch.decide.objects import Manifest, parse_time, rfc3339, status_of
-from matriarch.decide.restore.pitr import Target
+from matriarch.decide.objects import Manifest, condition_of, parse_time, rfc3339, status_of
+from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.postgres.lsn import parse_lsn
 
 DATA_REPLACED = "DataReplaced"
 FOUND_BY_REPLAY = ("xid", "name")
 """The kinds of target whose position no Backup shows."""
 _FINISH_PRECISION = timedelta(seconds=1)
+_NO_BACKUP = "There is no good Backup."
 _NO_PHYSICAL = "Point-in-time recovery needs a good physical Backup, and there is none. A logical one takes no target."
 _IN_THE_STORE = (
     "The store may have backups whose Backup resources are gone: a Restore with source.store finds them "
@@ -39,6 +43,10 @@ class SourceCluster:
     created_at: datetime | None = None
     system_identifier: str = ""
     archive_store: str = ""
+    changes_until: datetime | None = None
+    """The end of its archived WAL, shipped changes or restore points."""
+    is_archiving: bool = False
+    lost_stores: frozenset[str] = frozenset()
 
     @classmethod
     def parse(cls, cluster: Manifest | None) -> SourceCluster:
@@ -47,7 +55,29 @@ class SourceCluster:
             created_at=parse_time((cluster or {}).get("metadata", {}).get("creationTimestamp")),
             system_identifier=status.get("systemIdentifier") or "",
             archive_store=archive_store(status) or "",
+            changes_until=parse_time(recovery_point.end_of_changes(status)),
+            is_archiving=_is_archiving(cluster),
+            lost_stores=recovery_point.stores_with_losses(status),
         )
+
+    def has_data_of(self, backup: BackupRecord) -> bool:
+        if backup.system_identifier:
+            return backup.system_identifier == self.system_identifier
+        # A Backup with members has no identifier.
+        return bool(self.created_at and backup.finished_at and self.created_at <= backup.finished_at)
+
+
+def _is_archiving(cluster: Manifest | None) -> bool:
+    if "topology" in status_of(cluster):  # Its members archive, but no time is stated until the key is saved.
+        return has_only_key(cluster)
+    return any(condition_of(cluster, kind).get("status") == "True" for kind in ("ArchivingWal", "Shipping"))
+
+
+@dataclass(frozen=True, slots=True)
+class BackupChoice:
+    backup: BackupRecord
+    target: Target | None
+    """None if the restore stops at the end of the Backup."""
 
 
 def parse_target(requested: Manifest) -> Target | None:
@@ -61,19 +91,65 @@ def parse_target(requested: Manifest) -> Target | None:
     return None
 
 
-def choose_backup(
-    backups: Sequence[BackupRecord],
-    target: Target | None,
-    cluster: SourceCluster,
-    *,
-    history: Sequence[BackupRecord] | None = None,
-) -> BackupRecord:
-    """Return the one among a cluster's `backups` from which to restore. Raises Refused.
+def choose_latest(
+    backups: Sequence[BackupRecord], cluster: SourceCluster, *, history: Sequence[BackupRecord] | None = None
+) -> BackupChoice:
+    """Return how to restore a cluster to its stated recovery point, or to a later time. Raises Refused.
 
     If `backups` is a selection, `history` has all Backups of the cluster, which show whether it was emptied.
     """
+    current = of_current_data([backup for backup in backups if backup.is_complete], cluster)
+    good = _require_good(current, _NO_BACKUP)
+    newest = recovery_point.covering_backup(good, cluster.lost_stores) or good[-1]
+    _refuse_replaced_data(newest, cluster)
+    # Only the user knows whether the rows were lost or deleted.
+    if emptying := emptying_of(newest, backups if history is None else history):
+        raise Refused(f"{emptying.message} Name the Backup to restore.", reason=Reason.BACKUP_AMBIGUOUS)
+    if not cluster.has_data_of(newest):
+        return _latest_of_lost_cluster(good, newest)
+
+    # Members begin their parts after the parent's Backup does, so their times pass its start even without an archive.
+    covered = newest.finished_at if "members" in newest.status else newest.started_at
+    has_later_changes = cluster.changes_until is not None and (covered is None or cluster.changes_until > covered)
+    # The status follows the archive with a delay, and a replay onto the newest Backup can only add writes.
+    is_base = newest.starts_chain or (newest.is_physical and _is_beside_archive(newest, cluster))
+    if not has_later_changes:
+        return BackupChoice(newest, LATEST if is_base and cluster.is_archiving else None)
+    if newest.is_sqlite:
+        return BackupChoice(newest, LATEST)
+
+    bases = [backup for backup in current if backup.is_physical and _is_beside_archive(backup, cluster)]
+    no_base = (
+        f"The archive has the writes until {rfc3339(cluster.changes_until)}, but no good physical Backup is in its "
+        f"store. To restore without the writes since {rfc3339(covered)}, name Backup {newest.name}."
+    )
+    return BackupChoice(_require_good(bases, no_base)[-1], LATEST)
+
+
+def _latest_of_lost_cluster(good: Sequence[BackupRecord], newest: BackupRecord) -> BackupChoice:
+    """No status shows how far the archive reaches. A physical backup to a bucket starts one by default."""
+    same_data = [backup for backup in good if backup.system_identifier == newest.system_identifier]
+    base = newest_backup(b for b in same_data if b.starts_chain or (b.is_physical and b.in_bucket))
+    if base is None:
+        return BackupChoice(newest, None)
+    # A restore of SQLite's changes also considers the later backups in their store.
+    if base is newest or (newest.is_sqlite and base.store == newest.store):
+        return BackupChoice(newest, LATEST)
+    raise Refused(
+        f"The cluster that was backed up is gone, and only the store shows whether the changes that were archived "
+        f"after Backup {base.name} reach further than Backup {newest.name}. A Restore with source.store finds the "
+        f"latest data in a store. Otherwise name {newest.name}, or {base.name} with the recovery target `latest`.",
+        reason=Reason.BACKUP_AMBIGUOUS,
+    )
+
+
+def choose_backup(backups: Sequence[BackupRecord], target: Target | None, cluster: SourceCluster) -> BackupRecord:
+    """Return the one among a cluster's `backups` from which to reach `target`. Raises Refused.
+
+    Without a target, that is the newest good one, for a caller that cannot replay archived changes.
+    """
     if target is None:
-        return _choose_without_target(backups, backups if history is None else history)
+        return _require_good(backups, _NO_BACKUP)[-1]
     newest = newest_backup(backup for backup in backups if backup.is_complete)
     if newest is not None and newest.is_sqlite:
         return newest  # The shipped changes are restored, and the Backup only identifies the cluster.
@@ -96,15 +172,6 @@ def choose_backup(
     if target.kind != "immediate":  # Recovery reads only one store. A time may predate the archive's move.
         preceding = [backup for backup in preceding if _is_beside_archive(backup, cluster)] or preceding
     return preceding[0] if target.kind in FOUND_BY_REPLAY else preceding[-1]
-
-
-def _choose_without_target(backups: Sequence[BackupRecord], history: Sequence[BackupRecord]) -> BackupRecord:
-    """Return the newest good Backup, by either method. No archived change is replayed onto it."""
-    newest = _require_good(backups, "There is no good Backup.")[-1]
-    # Only the user knows whether the rows were lost or deleted.
-    if emptying := emptying_of(newest, history):
-        raise Refused(f"{emptying.message} Name the Backup to restore.", reason=Reason.BACKUP_AMBIGUOUS)
-    return newest
 
 
 def _require_good(backups: Sequence[BackupRecord], problem: str) -> list[BackupRecord]:
@@ -130,7 +197,7 @@ def _refuse_replaced_data(backup: BackupRecord, cluster: SourceCluster) -> None:
         return  # The cluster was recreated, so this is the newest backup of the lost data.
     raise Refused(
         f"The data of DatabaseCluster {backup.cluster} was replaced after Backup {backup.name}, the newest suitable "
-        f"one, so this would bring back the old data. Name a later physical Backup, or {backup.name} if you want the "
+        f"one, so this would bring back the old data. Name a later Backup, or {backup.name} if you want the "
         "old data.",
         reason=DATA_REPLACED,
     )

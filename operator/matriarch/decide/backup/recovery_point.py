@@ -1,17 +1,46 @@
 """Compute `status.recoverableUntil`: the time up to which the stores alone can restore a cluster's data. Pure.
 
 A printer column can show only one field, so this one combines the times that other parts of the status report. They are
-in UTC and have one format, so they are compared as text.
+in UTC and have one format, so they are compared as text. `choice.choose_latest` reads the same facts, so that a
+restore of `latest` reaches this time.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from matriarch.decide.backup.encryption import has_only_key
+from matriarch.decide.backup.record import BackupRecord, finish_order
 
 Status = Mapping[str, Any]
+
+
+def covering_backup(backups: Iterable[BackupRecord], lost_stores: Collection[str]) -> BackupRecord | None:
+    """Return the good Backup that began last. Its start is `status.backup.coveredUntil`."""
+    usable = [backup for backup in backups if backup.is_good and backup.store not in lost_stores]
+    return max(usable, key=lambda b: (b.started_at.timestamp() if b.started_at else 0, finish_order(b)), default=None)
+
+
+def stores_with_losses(status: Status) -> frozenset[str]:
+    """Return the names of the stores that have lost data.
+
+    None of their backups count, because it is not always known which are missing, and the rest may have been altered.
+    """
+    return frozenset(store["name"] for store in (status.get("backup") or {}).get("stores") or () if store.get("lost"))
+
+
+def end_of_changes(status: Status) -> str | None:
+    """Return the time up to which a cluster's status reports that its changes are stored continuously."""
+    if "restorePoints" in status:
+        until = status["restorePoints"].get("coveredUntil")
+    elif "topology" in status:  # Only the members have the times of their archives.
+        until = status.get("recoverableUntil")
+    elif "sqlite" in status:
+        until = status["sqlite"].get("shipping", {}).get("shippedUntil")
+    else:
+        until = status.get("recoveryWindow", {}).get("until")
+    return str(until) if until else None
 
 
 def latest(backed_up_until: str | None, continuous_until: str | None) -> str | None:

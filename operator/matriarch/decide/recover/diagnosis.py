@@ -8,6 +8,7 @@ from datetime import datetime
 from enum import StrEnum
 from typing import Any
 
+from matriarch.decide.backup.choice import SourceCluster
 from matriarch.decide.backup.record import BackupRecord
 
 
@@ -55,7 +56,6 @@ class Instance:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
     uid: str = ""
-    created_at: datetime | None = None
     sqlite: bool = False
     topology: str = ""
     """`multi-primary` or `sharded` for a cluster that consists of member clusters."""
@@ -89,6 +89,8 @@ class Cluster:
     archive_store: str = ""
     """The store with archived WAL, or with the shipped changes of SQLite."""
     system_identifier: str = ""
+    source: SourceCluster = field(default_factory=SourceCluster)
+    """What decides which Backup is restored."""
     client_access: Mapping[str, Any] = field(default_factory=dict)
     """`pgHba` and `superuserAccess` of the spec, from before any isolation."""
     rto_objective: int | None = None

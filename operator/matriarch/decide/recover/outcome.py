@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import Any
 
 from matriarch.decide.recover.steps import Action, Plan
+from matriarch.decide.restore.latest import with_resolved_source
 
 _BACKGROUND = (Action.RECLONE, Action.AWAIT_READY, Action.HIBERNATE, Action.AWAIT_FOLLOWING)
 """Clients do not wait for these steps."""
@@ -47,7 +48,7 @@ def data_loss(plan: Plan, results: Sequence[StepResult]) -> Measure:
 def restore_loss(restore: Mapping[str, Any]) -> int | None:
     """Return the period, up to the creation of a complete Restore, whose writes the restored data may lack."""
     status = restore["status"]
-    target = restore["spec"].get("recoveryTarget") or {}
+    target = with_resolved_source(restore)["spec"].get("recoveryTarget") or {}
     created = datetime.fromisoformat(restore["metadata"]["creationTimestamp"])
     recovered = status.get("recovered") or {}
     if target.get("to") == "latest" and status.get("sourceWal"):

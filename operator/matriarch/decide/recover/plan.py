@@ -9,6 +9,7 @@ from matriarch.decide.recover.advice import after_copy
 from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Instance, Request, Scenario
 from matriarch.decide.recover.restore import restore_step
 from matriarch.decide.recover.steps import SPLIT_BRAIN, Action, Plan, RecoveryStep
+from matriarch.decide.restore.latest import asks_for_latest
 from matriarch.decide.site.plan import plan_failover
 
 _FAILOVER_BLOCKED = ("PrimaryMissing", "QuorumLost")
@@ -109,7 +110,7 @@ def _restore(request: Request, diagnosis: Diagnosis, draft: _Draft) -> str:
     step = restore_step(request, diagnosis)
     cluster = diagnosis.cluster
     draft.steps.append(step)
-    if "recoveryTarget" not in step.details["spec"]:
+    if "recoveryTarget" not in step.details["spec"] and not asks_for_latest(step.details["spec"]):
         draft.warnings.append("No archived changes are replayed, so all writes after the backup are lost.")
     sqlite = _is_sqlite(diagnosis)
     if request.in_place and sqlite:

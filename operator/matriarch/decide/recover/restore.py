@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from matriarch.common.errors import Refused
 from matriarch.decide.backup.choice import (
-    DATA_REPLACED,
     SourceCluster,
     choose_backup,
+    choose_latest,
     may_precede,
-    of_current_data,
     parse_target,
 )
 from matriarch.decide.backup.record import BackupRecord, newest_backup
@@ -85,18 +85,18 @@ def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
     recovery_target = _recovery_target(before)
     target = parse_target(recovery_target)
     assert target is not None
-    present = _source_cluster(request, diagnosis)
+    # A named Backup may be of data that was replaced.
+    present = diagnosis.cluster.source if diagnosis.cluster and request.backup is None else SourceCluster()
     backups = [backup for backup in diagnosis.backups if backup.is_complete and request.backup in (None, backup.name)]
-    if before is None:  # Backups from before an in-place restore hold abandoned data.
-        backups = of_current_data(backups, present)
+    if before is None and request.backup is None and any(backup.is_good for backup in backups):
+        choice = choose_latest(backups, present)
+        spec = {"source": {"backup": {"name": choice.backup.name}}}
+        return {**spec, "recoveryTarget": recovery_target} if choice.target else spec
 
     replayable = [backup for backup in backups if _is_replayable(backup, diagnosis)]
-    try:
+    with suppress(Refused):
         base = choose_backup(replayable, target, present)
         return {"source": {"backup": {"name": base.name}}, "recoveryTarget": recovery_target}
-    except Refused as refusal:
-        if refusal.reason == DATA_REPLACED:
-            raise
 
     # The store keeps a schedule's backups for longer than their Backup resources exist.
     scheduled = newest_backup(backup for backup in replayable if backup.is_good and backup.schedule)
@@ -104,9 +104,7 @@ def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
         return {"source": {"schedule": {"name": scheduled.schedule}}, "recoveryTarget": recovery_target}
 
     if early_enough := [backup for backup in backups if backup.is_good and may_precede(backup, target)]:
-        # With a name or a time, the user has decided which side of an emptying to restore.
-        history = () if before or request.backup else diagnosis.backups
-        return {"source": {"backup": {"name": choose_backup(early_enough, None, present, history=history).name}}}
+        return {"source": {"backup": {"name": choose_backup(early_enough, None, present).name}}}
 
     named = f" named {request.backup}" if request.backup else ""
     when = f" from before {before.isoformat()}" if before else ""
@@ -114,15 +112,6 @@ def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
         f"{request.cluster} has no good Backup{named}{when} in this namespace; see `matriarch backups "
         f"{request.cluster}`. To restore straight from a store, give --restore-file (docs/backup/emergencies.md).",
         reason="BackupNotFound",
-    )
-
-
-def _source_cluster(request: Request, diagnosis: Diagnosis) -> SourceCluster:
-    cluster = diagnosis.cluster
-    if cluster is None or request.backup is not None:  # A named Backup may be of data that was replaced.
-        return SourceCluster()
-    return SourceCluster(
-        created_at=cluster.created_at, system_identifier=cluster.system_identifier, archive_store=cluster.archive_store
     )
 
 

@@ -8,6 +8,8 @@ from datetime import datetime
 from enum import StrEnum
 from typing import Any
 
+from matriarch.decide.restore.latest import asks_for_latest
+
 
 class Action(StrEnum):
     KEEP_BACKUPS = "keep-backups"
@@ -92,7 +94,7 @@ def _describe_restore(spec: Mapping[str, Any]) -> dict[str, str]:
     elif "schedule" in source:
         origin = f"a stored backup of BackupSchedule {source['schedule']['name']}"
     else:
-        origin = "a backup from the store"
+        origin = "the latest data in the store" if asks_for_latest(spec) else "a backup from the store"
     for kind, value in (spec.get("recoveryTarget") or {}).items():
         if value != "immediate":
             origin += " and all archived changes" if kind == "to" else f" and the changes up to {value}"

@@ -10,6 +10,7 @@ from matriarch.decide.backup.choice import (
     parse_target,
 )
 from matriarch.decide.backup.record import parse_backups
+from matriarch.decide.restore.pitr import LATEST
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Conflict
 from matriarch.kube.listing import backups_of
@@ -56,5 +57,8 @@ async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cl
     backups = parse_backups(await backups_of(kube, namespace, cluster))
     present = SourceCluster.parse(await kube.get("DatabaseCluster", namespace, cluster))
     recovery_target = parse_target(request.given.get("recoveryTarget") or {})
-    backup = find_resource(request.given["backupId"], backups, recovery_target, present)
-    return requests.restore_for(request, cluster, backup.name)
+    choice = find_resource(request.given["backupId"], backups, recovery_target, present)
+    spec = requests.restore_for(request, cluster, choice.backup.name)
+    if choice.target == LATEST:
+        spec.setdefault("recoveryTarget", {"to": "latest"})
+    return spec

@@ -19,6 +19,7 @@ from matriarch.cli.kubernetes import undo
 from matriarch.cli.main import build_app
 from matriarch.cli.recover.diagnose import read_cluster
 from matriarch.common.errors import Refused
+from matriarch.controller.restore.latest import resolve_latest
 from matriarch.controller.restore.source import source_of
 from matriarch.controller.topology import restore as member_restore
 from matriarch.decide.backup.outcome import UNRESTORABLE
@@ -41,7 +42,13 @@ def at(hour: int) -> str:
 
 def physical(name: str, hour: int, **status: Any) -> Object:
     metadata = {"name": name, "namespace": "prod", "labels": {SCHEDULE_LABEL: "nightly"}}
-    fields = {"phase": "Complete", "finishedAt": at(hour), "lsn": f"0/{hour}000000", "systemIdentifier": "7"}
+    fields = {
+        "phase": "Complete",
+        "startedAt": at(hour),
+        "finishedAt": at(hour),
+        "lsn": f"0/{hour}000000",
+        "systemIdentifier": "7",
+    }
     fields |= {"backupName": f"backup-2026-03-01T{hour:02}:00:00.000Z-abcdefghij", "store": BUCKET, "folder": "orders"}
     return {"metadata": metadata, "spec": {"cluster": "orders", "method": "physical"}, "status": fields | status}
 
@@ -65,11 +72,23 @@ def unrestorable(backup: Object) -> Object:
     return backup | {"metadata": backup["metadata"] | {"annotations": {UNRESTORABLE: "A drill failed."}}}
 
 
-def cluster(system: str = "7", created: int = 0) -> Object:
+def cluster(system: str = "7", created: int = 0, **more: Any) -> Object:
     metadata = {"name": "orders", "namespace": "prod", "uid": "u", "creationTimestamp": at(created)}
     spec = {"version": "17", "instances": 1, "storage": {"size": "1Gi"}}
     status = {"systemIdentifier": system, "walArchive": {"store": "s3"}}
-    return {"metadata": metadata, "spec": spec, "status": status}
+    return {"metadata": metadata, "spec": spec, "status": status | more}
+
+
+def archived_until(hour: int, **more: Any) -> Object:
+    return cluster(recoveryWindow={"store": "s3", "place": "s3://backups", "since": at(1), "until": at(hour)}, **more)
+
+
+def shipped_until(hour: int) -> Object:
+    return cluster(sqlite={"shipping": {"store": "s3", "shippedUntil": at(hour)}})
+
+
+def parent(**status: Any) -> Object:
+    return cluster("", topology={"mode": "multi-primary"}, walArchive=None, **status)
 
 
 @dataclass
@@ -77,7 +96,7 @@ class Case:
     backups: list[Object]
     target: dict[str, str] | None
     expected: str
-    """A Backup's name, or the reason of a refusal."""
+    """A Backup's name, or the reason of a refusal. `+` follows the name if a request without a target is replayed."""
     cluster: Object | None
     created: Object | None = None
     namespace = "prod"
@@ -96,8 +115,22 @@ class Case:
         self.created = resource
         return resource
 
+    async def apply_status(self, resource: Object, **_: Any) -> Object:
+        return resource | {"spec": self.restore["spec"]}
+
     async def close(self) -> None:
         pass
+
+    @property
+    def restore(self) -> Object:
+        spec: Object = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "copy"}}
+        metadata = {"name": "r", "namespace": "prod", "uid": "r", "resourceVersion": "1"}
+        target = {"recoveryTarget": self.target} if self.target else {}
+        return {"kind": "Restore", "metadata": metadata, "spec": spec | target}
+
+    def describe(self, spec: Object) -> str:
+        added = spec.get("recoveryTarget") == LATEST and self.target is None
+        return spec["source"]["backup"]["name"] + ("+" if added else "")
 
     @property
     def has_members(self) -> bool:
@@ -118,10 +151,31 @@ ON_DISK = physical("on-disk", 8, store=DISK)
 REPLACED = physical("replaced", 0, systemIdentifier="6")
 WRITERS = [of_writers("first", 1), of_writers("second", 5)]
 FILES = [logical("full", 1, extension=".db"), logical("empty", 5, rows=0, extension=".db")]
+CHAIN = logical("chain", 1, extension=".db")
+CHAIN["status"]["startsChain"] = True
+ARCHIVING = {"type": "ArchivingWal", "status": "True"}
+LOST_DISK = {"name": "disk", "lost": ["a backup"]}
 
 CASES = {
-    "no target takes either method": Case(GOOD, None, "dump", None),
-    "no target skips the bad": Case([*GOOD, *BAD], None, "dump", None),
+    "no target takes either method": Case(GOOD, None, "dump", cluster()),
+    "no target skips the bad": Case([*GOOD, *BAD], None, "dump", cluster()),
+    "no target replays the archive": Case([*GOOD, *BAD, ON_DISK], None, "second+", archived_until(12)),
+    "no target and a backup after the archive's end": Case(GOOD, None, "dump", archived_until(6)),
+    "no target and an archive without a base": Case([DUMP, ON_DISK], None, "BackupNotFound", archived_until(12)),
+    "no target just after a base": Case([SECOND], None, "second+", cluster(conditions=[ARCHIVING])),
+    "no target and a base after a failed archive": Case([FIRST, SECOND], None, "second", archived_until(2)),
+    "no target skips a store with losses": Case([DUMP, ON_DISK], None, "dump", cluster(backup={"stores": [LOST_DISK]})),
+    "no target of replaced data": Case(GOOD, None, "DataReplaced", cluster("8")),
+    "no target of a lost cluster": Case([FIRST, SECOND], None, "second+", None),
+    "no target of a recreated cluster": Case([FIRST, SECOND], None, "second+", cluster("8", created=6)),
+    "no target of a lost cluster without a bucket": Case([DUMP, ON_DISK], None, "on-disk", None),
+    "no target of a lost cluster whose archive may end first": Case(GOOD, None, "BackupAmbiguous", None),
+    "no target replays SQLite's changes": Case(FILES[:1], None, "full+", shipped_until(3)),
+    "no target after SQLite's shipping stopped": Case(FILES[:1], None, "full", shipped_until(0)),
+    "no target of a lost SQLite cluster": Case([CHAIN, logical("file", 3, extension=".db")], None, "file+", None),
+    "no target replays a writer's archive": Case(WRITERS, None, "second+", parent(recoverableUntil=at(6))),
+    "no target of writers without an archive": Case(WRITERS, None, "second", parent(recoverableUntil=at(5))),
+    "no target takes a restore point": Case(WRITERS, None, "second+", parent(restorePoints={"coveredUntil": at(6)})),
     "no target and only the bad": Case(BAD, None, "BackupNotFound", None),
     "no target after an emptying": Case([DUMP, logical("empty", 8, rows=0)], None, "BackupAmbiguous", None),
     "latest needs a physical one": Case(GOOD, LATEST, "second", cluster()),
@@ -144,7 +198,7 @@ CASES = {
     "a transaction of replaced data": Case([FIRST], {"xid": "900"}, "DataReplaced", cluster("8")),
     "a target and only logical ones": Case([DUMP], {"time": at(12)}, "BackupNotFound", cluster()),
     "writers and a time": Case(WRITERS, {"time": at(4)}, "first", None),
-    "writers skip the bad": Case([*WRITERS, unrestorable(of_writers("bad", 6))], None, "second", None),
+    "writers skip the bad": Case([*WRITERS, unrestorable(of_writers("bad", 6))], None, "second+", None),
     "writers need a bucket": Case([*WRITERS, of_writers("on-disk", 6, "disk")], LATEST, "second", None),
     "SQLite's changes need only the cluster": Case(FILES, {"time": at(3)}, "empty", None),
 }
@@ -169,7 +223,7 @@ def test_the_command(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
         arguments += ["--wal-archive", "--target" if kind == "to" else f"--target-{kind}", value]
     case.created = None
     output = CliRunner().invoke(build_app(), arguments).output
-    chosen = [case.created["spec"]["source"]["backup"]["name"]] if case.created else re.findall(r"\[(\w+)\]", output)
+    chosen = [case.describe(case.created["spec"])] if case.created else re.findall(r"\[(\w+)\]", output)
     assert chosen == [case.expected], output
 
 
@@ -178,13 +232,20 @@ def test_rest(case: Case) -> None:
     given = {"backupId": "latest", "target": "copy"} | ({"recoveryTarget": case.target} if case.target else {})
     request: Any = SimpleNamespace(given=given)
     spec = rest_backups._restore_spec(case, request, "prod", "orders")
-    assert outcome(lambda: asyncio.run(spec)["source"]["backup"]["name"]) == case.expected
+    assert outcome(lambda: case.describe(asyncio.run(spec))) == case.expected
 
 
-@table()
+@table(lambda case: case.target is None)
+async def test_a_restore_of_the_latest_data_of_a_schedule(case: Case) -> None:
+    env: Any = SimpleNamespace(kube=case)
+    restore, verdict = await resolve_latest(env, case.restore)
+    chosen = verdict.reason if verdict else case.describe(restore["spec"])
+    assert chosen == case.expected.replace("BackupNotFound", "MissingBackup")  # A Restore waits for one.
+
+
+@table(lambda case: case.target is not None)
 async def test_a_restore_from_a_schedule(case: Case) -> None:
-    spec = {"source": {"schedule": {"name": "nightly"}}, "target": {"cluster": "copy"}, "recoveryTarget": case.target}
-    restore = Restore.model_validate({"metadata": {"name": "r", "namespace": "prod"}, "spec": spec})
+    restore = Restore.model_validate(case.restore)
     env: Any = SimpleNamespace(kube=case)
     if case.has_members:
         assert (await member_restore._source(restore, env))["metadata"]["name"] == case.expected
@@ -195,7 +256,7 @@ async def test_a_restore_from_a_schedule(case: Case) -> None:
 
     # Unlike the others, a Restore can wait for a Backup, and can search the store for one whose resource is gone.
     if case.expected == "BackupNotFound":
-        assert chosen in ((THE_STORE, "LogicalBackup") if case.target else ("MissingBackup",))
+        assert chosen in (THE_STORE, "LogicalBackup")
     elif case.expected == "TargetTooEarly" or "name" in (case.target or {}):
         assert chosen == THE_STORE
     else:
@@ -203,11 +264,11 @@ async def test_a_restore_from_a_schedule(case: Case) -> None:
 
 
 def suits_recover(case: Case) -> bool:
-    """`recover` replays to a time or to the end wherever it can, and otherwise restores without a target."""
+    """`recover` restores the latest data, or replays to a time wherever it can."""
     if case.target is None:
-        return not any(backup.is_physical and backup.is_good for backup in parse_backups(case.backups))
+        return True
     is_served = case.expected not in ("BackupNotFound", "TargetTooEarly") and case.backups is not FILES
-    return is_served and (case.target == LATEST or "time" in case.target)
+    return is_served and "time" in case.target
 
 
 @table(suits_recover)
@@ -217,7 +278,7 @@ def test_recover(case: Case) -> None:
     request = Request(cluster="orders", scenario=Scenario.CORRUPTION, before=before)
     present = read_cluster(case.cluster) if case.cluster else None
     diagnosis = Diagnosis(now=NOW, cluster=present, backups=tuple(parse_backups(case.backups)))
-    chosen = outcome(lambda: restore_step(request, diagnosis).details["spec"]["source"]["backup"]["name"])
+    chosen = outcome(lambda: case.describe(restore_step(request, diagnosis).details["spec"]))
     assert chosen == case.expected
 
 

@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from matriarch.common.errors import Refused
+from matriarch.decide.backup.choice import SourceCluster
 from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.recover.advice import for_restored_sqlite
 from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Instance, Request, Scenario
@@ -35,7 +36,15 @@ def orders(*instances: dict[str, Any], **fields: Any) -> Cluster:
         Instance(**{"name": f"orders-{n}", "volume_uid": f"uid-{n}", "checksum_failures": 0, **changes})
         for n, changes in enumerate(instances or ({}, {}, {}), 1)
     )
-    return Cluster(**{"leader": "orders-1", "epoch": 4, "archive_store": "s3", "instances": members, **fields})
+    store = fields.pop("archive_store", "s3")
+    source = SourceCluster(
+        created_at=NOW - 99 * HOUR,
+        system_identifier=fields.pop("system_identifier", ""),
+        archive_store=store,
+        changes_until=NOW if store else None,
+    )
+    known = {"leader": "orders-1", "epoch": 4, "archive_store": store, "source": source, "instances": members}
+    return Cluster(**(known | fields))
 
 
 def plan(
@@ -86,7 +95,8 @@ DAMAGED = {"checksum_failures": 2}
         ),
         ("hardware", orders(LOST, LOST, **BLOCKED), {}, "restore orders-recovered"),
         ("site", orders(replica_of="elsewhere", available=False), {}, "promote-site orders"),
-        ("site", None, {}, "restore orders"),
+        ("site", None, {"backups": (OLD, NEW)}, "restore orders"),
+        ("site", None, {"backup": "new"}, "restore orders"),
         (
             "ransomware",
             orders(),
@@ -128,6 +138,7 @@ def test_steps(scenario: str, cluster: Cluster | None, options: dict[str, Any], 
         ("hardware", orders(hibernated=True), {}, "Hibernated"),
         ("hardware", orders(), {"failed_instances": ("orders-9",)}, "NotFound"),
         ("hardware", orders(LOST, {}, {}, available=False, ready_reason="FailingOver"), {}, "FailoverPending"),
+        ("site", None, {}, "BackupAmbiguous"),
         ("site", orders(), {}, "NotReplicaCluster"),
         ("site", orders(replica_of="elsewhere", streaming=True), {}, "SourceAlive"),
     ],
@@ -148,7 +159,7 @@ def test_refusals(scenario: str, cluster: Cluster | None, options: dict[str, Any
         (orders(archive_store=""), {"before": NOW - 3 * HOUR}, {"backup": {"name": "new"}}, None),
         (orders({}, sqlite=True), {"backups": (FILE,)}, {"backup": {"name": "dump"}}, {"to": "latest"}),
         (
-            orders(system_identifier="2"),
+            orders(system_identifier="2", archive_store=""),
             {"backups": (NEW, replace(DUMP, system_identifier="2"))},
             {"backup": {"name": "dump"}},
             None,
@@ -238,7 +249,7 @@ def test_a_sqlite_application_is_sent_to_the_volume_of_the_copy(scenario: str, c
 @pytest.mark.parametrize("sqlite", [False, True])
 def test_the_next_release_is_sent_to_the_copy(sqlite: bool) -> None:
     cluster = orders(LOST, sqlite=sqlite, available=False)
-    advice = plan("corruption", cluster, (FILE if sqlite else DUMP,)).follow_up
+    advice = plan("corruption", cluster, (FILE if sqlite else NEW,)).follow_up
     (line,) = (line for line in advice if "Migration" in line)
     assert "cluster: orders-recovered" in line
     assert "MaintenanceSchedule" in line

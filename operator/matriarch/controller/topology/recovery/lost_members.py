@@ -71,7 +71,7 @@ async def _has_no_data(view: TopologyView, member: str, env: Env) -> bool:
 def _problem(parent: str, member: str) -> Problem:
     cluster = member_cluster(parent, member)
     if member == COORDINATOR:
-        command = f"matriarch restore {parent} --backup latest --wal-archive --as NEW"
+        command = f"matriarch restore {parent} --backup latest --as NEW"
         return Problem("CoordinatorDataLost", f"The volumes of {cluster} are gone. Run `{command}`.", needs_user=True)
     command = f"matriarch restore {cluster} --backup latest --in-place"
     return Problem("ShardDataLost", f"The volumes of {cluster} are gone. Run `{command}`.", needs_user=True)
