@@ -11,6 +11,7 @@ import pytest
 
 from matriarch.common.errors import Refused
 from matriarch.repository import completion
+from matriarch.repository.manifest import write
 from matriarch.repository.stores.local import LocalDirectory
 from tests.postgres.backup.bed import Postgres
 from tests.project_recovery.support import assert_healthy, serve_backup, serve_restore, write_env_file
@@ -123,6 +124,24 @@ def test_retention_leaves_the_other_project_alone(projects, monkeypatch, has_tag
     assert expired not in stored_ids()
     run("expire")
     assert stored_ids() == [newest, *of_shop]
+
+
+@pytest.mark.parametrize("is_marked", [True, False], ids=["new store", "store of 0.7"])
+def test_a_project_without_a_database_name_expires_only_its_own_backups(new_server, tmp_path, monkeypatch, is_marked):
+    projects = Projects(tmp_path, tmp_path / "store", new_server())
+    with monkeypatch.context() as earlier:
+        if not is_marked:
+            earlier.setattr(completion, "write", lambda *parts, **more: write(*parts, **more | {"of_server": None}))
+        projects.create("blog")
+        projects.create("shop")
+        of_shop = json_output("backup")["id"]
+        projects.enter("")
+        run("backup")
+    run("backup", "--database", "blog")
+    of_one_database = json_output("backup", "--database", "blog")["id"]
+    newest = json_output("backup")["id"]
+    run("expire", "--keep-count", "1")
+    assert stored_ids() == [newest, of_one_database, of_shop]
 
 
 def test_both_projects_recover_on_a_new_machine(projects, request, tmp_path):

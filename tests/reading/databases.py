@@ -39,8 +39,8 @@ class SqliteDatabase:
     def structure(self) -> list[object]:
         """Return all that must stay as it is while the application only adds rows. Call it while that is stopped."""
         status = self._file.stat()
-        # `serve` keeps its empty lock file.
-        files = sorted(path.name for path in self._file.parent.iterdir() if path.name != "app.db-continuous")
+        own_files = ("app.db-continuous", ".matriarch-identity")  # the empty lock file of `serve`, and the identity
+        files = sorted(path.name for path in self._file.parent.iterdir() if path.name not in own_files)
         queries = (
             "PRAGMA integrity_check",
             "PRAGMA journal_mode",

@@ -14,12 +14,12 @@ import asyncpg
 
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.folder_owner import make_folder
+from matriarch.common.state_folder import state_folder
 from matriarch.insights.postgresql import inspections
 from matriarch.insights.postgresql.server import Server
 from matriarch.insights.postgresql.source import PostgresSource
 from matriarch.insights.source import Source
 from matriarch.insights.sqlite.source import SqliteSource
-from matriarch.local.last_results import state_folder
 from matriarch.reports.forecast import Forecasts
 from matriarch.reports.insights import Inspection, Topic
 from matriarch.sql import server as postgresql

@@ -16,20 +16,12 @@ from typing import Any
 
 from matriarch.common.errors import MatriarchError
 from matriarch.common.folder_owner import make_folder, open_file
+from matriarch.common.state_folder import state_folder
 from matriarch.repository.spec import StoreSpec
 from matriarch.settings.home import PRIVATE_FOLDER
 from matriarch.settings.project import DatabaseChoice, Project
 
 _ERRORS = (OSError, RuntimeError, ValueError, MatriarchError)
-
-
-def state_folder() -> Path:
-    """Raises RuntimeError if the user has no home directory, as many system users do. Root must not create it."""
-    if configured := os.environ.get("XDG_STATE_HOME"):
-        return Path(configured) / "matriarch"
-    if not Path.home().is_dir():
-        raise RuntimeError(f"the home directory {Path.home()} does not exist")
-    return Path.home() / ".local/state/matriarch"
 
 
 def save(url: str, kind: str, document: Any) -> None:

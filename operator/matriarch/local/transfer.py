@@ -50,6 +50,7 @@ class Transfer:
     keys: tuple[Kek, ...] = field(repr=False)
     tracker: ProgressTracker
     stop: StopFlag
+    is_temporary: bool = False  # The store is deleted when the command ends.
 
     def _key(self, task: BackupTask) -> Kek | None:
         return self.keys[0] if task.encryption and self.keys else None
@@ -77,6 +78,7 @@ class Transfer:
             task=task,
             scratch=scratch,
             same_database=same_database,
+            is_temporary=self.is_temporary,
             tracker=self.tracker,
             stop=self.stop,
         )

@@ -35,6 +35,8 @@ def complete(
     next_xid: int | None = None,
     architecture: str | None = None,
     summaries: Mapping[str, str] | None = None,
+    of_server: bool | None = None,
+    identity: str | None = None,
 ) -> OpenedManifest:
     """Write the manifest as the last step, then verify that it and its objects exist and that it can be opened."""
     keys = tuple(keys)
@@ -56,7 +58,15 @@ def complete(
             finished=names.timestamp(datetime.now(UTC)),
         )
         manifest = write(
-            body, details, dek, next_xid=next_xid, summaries=summaries, architecture=architecture, databases=databases
+            body,
+            details,
+            dek,
+            next_xid=next_xid,
+            summaries=summaries,
+            architecture=architecture,
+            databases=databases,
+            of_server=of_server,
+            identity=identity,
         )
         try:
             store.put(manifest.key, manifest.raw, if_absent=True)

@@ -47,8 +47,12 @@ class Manifest:
     """For a physical backup, the CPU architecture of its server, such as `amd64`. None if not recorded."""
     databases: frozenset[str] | None = field(default=None, kw_only=True)
     """For a logical backup of PostgreSQL outside Kubernetes, its `database_tags`. None if not recorded."""
+    of_server: bool | None = field(default=None, kw_only=True)
+    """With `databases`, whether it was taken of a server's URL, and not of a database's. None if not recorded."""
     bookkeeping_rows: int = field(default=0, kw_only=True)
     """See `Details.bookkeeping_rows`. 0 if not recorded."""
+    identity: str | None = field(default=None, kw_only=True)
+    """For a backup of SQLite outside Kubernetes, the random identity of its database. None if not recorded."""
 
     @property
     def row_count(self) -> RowCount | None:
@@ -89,7 +93,9 @@ class FullManifest(Manifest):
             summaries=self.summaries,
             architecture=self.architecture,
             databases=self.databases,
+            of_server=self.of_server,
             bookkeeping_rows=self.bookkeeping_rows,
+            identity=self.identity,
         )
 
     @classmethod
@@ -106,7 +112,9 @@ class FullManifest(Manifest):
             summaries = more.get("summaries", {})
             architecture = str(more["architecture"]) if "architecture" in more else None
             databases = frozenset(map(str, more["databases"])) if "databases" in more else None
+            of_server = bool(more["of_server"]) if "of_server" in more else None
             bookkeeping_rows = more.get("bookkeeping_rows", 0)
+            identity = str(more["identity"]) if "identity" in more else None
             intact = canonical(outer) == raw and isinstance(body, dict) and type(next_xid) in (int, type(None))
             intact = (
                 intact and isinstance(summaries, dict) and all(isinstance(digest, str) for digest in summaries.values())
@@ -135,7 +143,9 @@ class FullManifest(Manifest):
                 summaries=summaries,
                 architecture=architecture,
                 databases=databases,
+                of_server=of_server,
                 bookkeeping_rows=bookkeeping_rows,
+                identity=identity,
             )
         except (ValueError, TypeError) as error:
             raise Corrupt(f"The manifest {where} is invalid: {error}.", reason=_CORRUPT) from None
@@ -260,6 +270,8 @@ def write(
     summaries: Mapping[str, str] | None = None,
     architecture: str | None = None,
     databases: frozenset[str] | None = None,
+    of_server: bool | None = None,
+    identity: str | None = None,
 ) -> FullManifest:
     """Build and sign a manifest, filling in `body.details`.
 
@@ -281,7 +293,9 @@ def write(
         "summaries": summaries,
         "architecture": architecture,
         "databases": None if databases is None else sorted(databases),
+        "of_server": of_server,
         "bookkeeping_rows": bookkeeping_rows or None,
+        "identity": identity,
     }
     if extras := {name: value for name, value in more.items() if value not in (None, {})}:
         outer["more"] = _signed(dek, extras)
@@ -294,7 +308,9 @@ def write(
         summaries=summaries or {},
         architecture=architecture,
         databases=databases,
+        of_server=of_server,
         bookkeeping_rows=bookkeeping_rows,
+        identity=identity,
     )
 
 

@@ -18,6 +18,7 @@ import apsw
 
 from matriarch import __version__
 from matriarch.backup.sqlite import identity
+from matriarch.backup.sqlite.identity_record import read_identity
 from matriarch.backup.sqlite.live_copy import copy_database
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.backup.sqlite.scratch import Scratch, scratch_database
@@ -40,6 +41,11 @@ from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_length, require_intact
 from matriarch.sql.sqlite.reading import read_database
 
+_OTHER_MACHINE = (
+    "The store has backups of this path from another machine, and this file does not continue them. If it should have "
+    "their data, run `matriarch restore --backup {backup}`."
+)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupRequest:
@@ -50,6 +56,7 @@ class BackupRequest:
     cluster: ClusterIdentity | None = None
     scratch: Path | None = None  # directory with free space for one copy of the database; default TMPDIR
     same_database: bool = False  # continue in the store although the file looks like another database
+    is_temporary: bool = False  # The store is deleted afterwards, so the database needs no identity.
     tracker: ProgressTracker = field(default_factory=ProgressTracker)
     stop: StopFlag = field(default_factory=StopFlag)
 
@@ -133,7 +140,10 @@ def _require_same_database(request: BackupRequest, tables: list[str]) -> list[st
     candidates = identity.previous_backups(store, request.path)
     if not candidates:
         return []
+    own_identity = read_identity(request.path)
     for manifest in candidates:
+        if identity.has_same_path(manifest, request.path) and manifest.identity not in (None, own_identity):
+            return [] if own_identity else [_OTHER_MACHINE.format(backup=manifest.body.name)]
         try:
             previous = manifest_reader.open_own(store, manifest, request.key)
         except (Refused, Corrupt):  # with another key, only the paths can be compared
@@ -237,7 +247,12 @@ def _store_copy(
     )
     tracker.step("Completing")
     keys = [request.key] if request.key else []
-    return complete(store, body, details, dek, marker, keys, lambda _: store.size(key) == stored.stored_size)
+    # Assigned last: after a failed first backup on a new machine, a restore must still find the earlier ones.
+    needs_identity = request.cluster is None and not request.is_temporary
+    own_identity = identity.identity_for_backup(store, request.path) if needs_identity else None
+    return complete(
+        store, body, details, dek, marker, keys, lambda _: store.size(key) == stored.stored_size, identity=own_identity
+    )
 
 
 def _origin(cluster: ClusterIdentity | None) -> Origin:

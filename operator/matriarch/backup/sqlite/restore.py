@@ -15,12 +15,13 @@ from typing import IO
 import apsw
 
 from matriarch.backup.sqlite import in_use
+from matriarch.backup.sqlite.identity import adopt_identity
 from matriarch.backup.sqlite.pages.recovery import apply_changes, count_restored
 from matriarch.backup.sqlite.pages.states import StoredState
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.backup.sqlite.replace import replace_database
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.folder_owner import make_folder
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -73,6 +74,8 @@ def restore(request: RestoreRequest) -> RestoreResult:
         with _without_readers(request):
             check_target(path, task)
             kept_path = replace_database(path, staged, keep_old=task.keep_old)
+    with contextlib.suppress(MatriarchError):  # The data is in place. Without an identity, the next backup assigns one.
+        adopt_identity(request.store, opened.manifest, path)
     return RestoreResult(
         backup_id=opened.body.id,
         backup_name=opened.body.file,

@@ -211,7 +211,7 @@ class _CopyCommand:
     async def _temporary_store(self) -> AsyncIterator[Transfer]:
         async with temporary_folder(self._options.scratch) as folder:
             store = open_store(StoreSpec(local=LocalStore(path=str(folder))), self._stop)
-            yield Transfer(store, (Kek.generate(),), self.tracker, self._stop)
+            yield Transfer(store, (Kek.generate(),), self.tracker, self._stop, is_temporary=True)
 
     async def _load(self, source: str, store: Store, backup: OpenedManifest) -> CopyResult:
         request = CopyRequest(

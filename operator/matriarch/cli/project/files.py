@@ -8,6 +8,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from matriarch.backup.sqlite import identity_record
 from matriarch.common.console import note, printable, warn
 from matriarch.common.folder_owner import open_descriptor, open_file
 from matriarch.common.plural import counted
@@ -34,6 +35,7 @@ _EXAMPLES = (
 # BACKUP_S3_ENDPOINT=https://s3.example.com
 """,
 )
+_IDENTITIES = f"**/{identity_record.FOLDER}"  # Every container of an image that had one would share it.
 _COPIES = ("**/*.before-restore-*", "**/.*.restoring-*")  # unencrypted, beside a SQLite file
 
 
@@ -61,7 +63,8 @@ def ignore(root: Path, private: Sequence[Path]) -> None:
     """Keep these paths and the copies of a database out of Git, and out of images if the project builds any."""
     paths = (Path(os.path.relpath(path, root)) for path in private)
     inside = [path for path in paths if path.parts and path.parts[0] not in ("..", PRIVATE_FOLDER.name)]
-    patterns = [*("/" + re.sub(r"([*?[\\])", r"\\\1", str(path)) for path in (PRIVATE_FOLDER, *inside)), *_COPIES]
+    patterns = ["/" + re.sub(r"([*?[\\])", r"\\\1", str(path)) for path in (PRIVATE_FOLDER, *inside)]
+    patterns += [*_COPIES, _IDENTITIES]
     builds_image = (root / ".dockerignore").exists() or (root / "Dockerfile").exists()
     for path in (root / ".gitignore", *([root / ".dockerignore"] if builds_image else [])):
         content = path.read_bytes() if path.exists() else b""

@@ -149,7 +149,8 @@ async def _make_copy(
         async with temporary_folder(options.scratch) as folder:
             store = open_store(StoreSpec(local=LocalStore(path=str(folder))), stop)
             task = BackupTask(encryption=False)
-            name, _ = await back_up(Transfer(store, (), tracker, stop), data.url, task, options.scratch, prefer="any")
+            transfer = Transfer(store, (), tracker, stop, is_temporary=True)
+            name, _ = await back_up(transfer, data.url, task, options.scratch, prefer="any")
             async with restored_copy(store, (), name, options, tracker=tracker, stop=stop) as copy:
                 report.checked_on = "a new copy of the database"
                 yield copy

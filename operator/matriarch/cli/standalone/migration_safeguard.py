@@ -107,7 +107,8 @@ class Safeguard:
         await asyncio.to_thread(remove_abandoned, self.scratch)
         folder = ScratchFolder(self.scratch, "before-check-")
         try:
-            name = await self._write(database.url, StoreSpec(local=LocalStore(path=str(folder.path))), ())
+            spec = StoreSpec(local=LocalStore(path=str(folder.path)))
+            name = await self._write(database.url, spec, (), is_temporary=True)
         except BaseException as error:
             folder.remove()
             if isinstance(error, MatriarchError):
@@ -129,8 +130,8 @@ class Safeguard:
         folder = await folder_for_backup(access.spec, access.open_folder, url)
         return await self._write(url, folder, access.keys)
 
-    async def _write(self, url: str, spec: StoreSpec, keys: tuple[Kek, ...]) -> str:
-        transfer = Transfer(open_store(spec, self.stop), keys, ProgressTracker(), self.stop)
+    async def _write(self, url: str, spec: StoreSpec, keys: tuple[Kek, ...], *, is_temporary: bool = False) -> str:
+        transfer = Transfer(open_store(spec, self.stop), keys, ProgressTracker(), self.stop, is_temporary)
         name, _ = await back_up(transfer, url, BackupTask(encryption=bool(keys)), self.scratch, prefer="any")
         return name
 

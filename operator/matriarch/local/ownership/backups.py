@@ -1,7 +1,7 @@
 """Tell the backups of one database from those of other projects in the same store.
 
-A PostgreSQL database is known by its name, on whichever server. For SQLite, see `decide/backup/own_files.py`. All calls
-may read the store.
+A PostgreSQL database is known by its name, on whichever server. For SQLite, see `identities.py` and `own_files.py` in
+`decide/backup/`. All calls may read the store.
 """
 
 from __future__ import annotations
@@ -9,12 +9,15 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Iterable, Sequence
+from functools import cache
 from pathlib import Path
 
+from matriarch.backup.sqlite.identity_record import read_identity
 from matriarch.common.bookkeeping_tables import is_bookkeeping
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.identities import IdentifiedBackup, find_predecessors
 from matriarch.decide.backup.own_files import BackedUpFile, are_alike, continues, find_current_files
 from matriarch.local.ownership.folder import is_restored_file
 from matriarch.repository.catalog import BackupFilter
@@ -53,9 +56,12 @@ class ServerBackups:
         self._own_tags = database_tags(databases)
         self._keys = keys
         self._older_tags: dict[str, frozenset[str] | None] = {}
+        self._server_tags: set[frozenset[str] | None] = set()  # of the backups that were taken of the whole server
 
     def learn(self, history: Iterable[Located], *, completely: bool = False) -> None:
-        """The names need no history."""
+        """Only the expiry of a whole server's backups needs the history, and must give all of it."""
+        if completely and not self._own_tags:
+            self._server_tags = {manifest.databases for _, manifest in history if manifest.of_server}
 
     def require_unambiguous(self) -> None:
         """The names leave no doubt."""
@@ -64,24 +70,26 @@ class ServerBackups:
         """A backup of unknown databases counts. Otherwise, an outdated key would select an outdated backup."""
         if manifest.body.sqlite is not None:
             return False
-        if self._is_about_whole_server(manifest):
+        if not self._own_tags or _is_about_whole_server(manifest):
             return True
         tags = self._tags(store, manifest)
         return tags is None or tags >= self._own_tags
 
     def may_expire(self, store: Store, manifest: Manifest) -> bool:
         """A backup that also holds other databases may be their only one."""
-        if self._is_about_whole_server(manifest):
-            return manifest.body.sqlite is None
+        if manifest.body.sqlite is not None:
+            return False
+        if _is_about_whole_server(manifest):
+            return True
+        if not self._own_tags and manifest.of_server is not None:
+            return manifest.of_server
         if (tags := self._tags(store, manifest)) is None:
             return is_authentic(store, manifest, self._keys) is True  # A public key knows only its own ID.
-        return tags == self._own_tags
+        # Before 0.8, only its databases show whether a backup was taken of the whole server.
+        return tags == self._own_tags if self._own_tags else tags in self._server_tags
 
     def is_unrelated(self, store: Store, manifest: Manifest) -> bool:
         return manifest.body.sqlite is None and not self.includes(store, manifest)
-
-    def _is_about_whole_server(self, manifest: Manifest) -> bool:
-        return not self._own_tags or manifest.body.kind == "physical" or manifest.body.origin.cluster is not None
 
     def _tags(self, store: Store, manifest: Manifest) -> frozenset[str] | None:
         if manifest.databases is not None:
@@ -92,48 +100,69 @@ class ServerBackups:
 
 
 class FileBackups:
+    """The identities exclude other databases first. The paths then decide among the remaining backups."""
+
     def __init__(self, path: Path, keys: tuple[Kek, ...], *, may_open: bool) -> None:
         self._path = path
         self._keys = keys
         self._may_open = may_open
+        self._identity: str | None = None
+        self._identities: dict[str, set[str]] = {}  # by path
+        self._predecessors: set[str] = set()
+        self._is_private = cache(lambda address: Project.find().is_private_store(address))
         self._candidates: list[Manifest] = []  # for the newest backup, if that is unclear
         self._other_paths: set[str] = set()
         self._unrelated_paths: set[str] = set()
         self._tables: dict[str, frozenset[str]] = {}  # by manifest digest
 
     def learn(self, history: Iterable[Located], *, completely: bool = False) -> None:
-        """Sort the store's paths into those of this database and those of others."""
-        own_path = os.path.realpath(os.fsencode(self._path.resolve()).decode(errors="replace"))
+        """Sort the store's backups into those of this database and those of others."""
+        self._identity = read_identity(self._path)
+        backups = self._read_recent(history, completely=completely)
+        self._learn_identities(backups)
         by_path: dict[str, list[Located]] = {}
-        for store, manifest in history:
-            if manifest.body.origin.cluster is not None:  # A cluster shares no folder.
-                break
-            by_path.setdefault(_path_of(manifest), []).append((store, manifest))
-            if not completely and len(by_path.get(own_path, ())) == _RECENT_BACKUPS:
-                break
+        for store, manifest in backups:
+            if not self._has_other_identity(store, manifest):
+                by_path.setdefault(_path_of(manifest), []).append((store, manifest))
+        own_path = self._own_path
         files = [] if by_path.keys() == {own_path} else self._describe(by_path)
         tables = self._live_tables() if files and own_path not in by_path else frozenset()
         is_new = not tables if self._may_open else not os.path.lexists(self._path)
         current = find_current_files(own_path, tables, files, may_be_copy=is_new or is_restored_file(self._path))
         own = [file for file in files if file in current or any(continues(later, file) for later in current)]
-        is_clear = len(current) == 1 or all(file.is_private for file in current)
-        self._candidates = [] if is_clear else [by_path[file.path][0][1] for file in current]
         self._other_paths = {file.path for file in files if file not in own}
         self._unrelated_paths = {file.path for file in files if not are_alike(file.tables, tables)}
+        if len(current) == 1 or all(file.is_private for file in current):
+            self._candidates = self._newest_of_other_machines(backups)
+        else:
+            self._candidates = [by_path[file.path][0][1] for file in current]
 
     def require_unambiguous(self) -> None:
-        """Raise Refused (BackupAmbiguous) if several backups may be the newest of this database."""
-        if self._candidates:
-            choices = (f"{backup.body.name} of {_path_of(backup) or 'PostgreSQL'}" for backup in self._candidates)
+        """Raise Refused (BackupAmbiguous) if the user must say which backup is the newest of this database."""
+        choices = [f"{backup.body.name} of {_path_of(backup) or 'PostgreSQL'}" for backup in self._candidates]
+        if len(choices) == 1:
+            raise Refused(
+                f"{self._path} has no backup here. {choices[0]} is from another machine. Name it with --backup if "
+                "you want its data.",
+                reason=Reason.BACKUP_AMBIGUOUS,
+            )
+        if choices:
             raise Refused(
                 f"The newest backup of {self._path} may be {' or '.join(choices)}. Choose one with --backup.",
                 reason=Reason.BACKUP_AMBIGUOUS,
             )
 
-    def includes(self, _store: Store, manifest: Manifest) -> bool:
+    def includes(self, store: Store, manifest: Manifest) -> bool:
+        if self._has_other_identity(store, manifest):
+            return False
         return not self._other_paths or _path_of(manifest) not in self._other_paths
 
     def may_expire(self, store: Store, manifest: Manifest) -> bool:
+        """A backup without an identity may be that of any machine which uses its path."""
+        identity = self._identity_of(store, manifest)
+        possible_owners = {identity} if identity else self._identities.get(_path_of(manifest), set())
+        if possible_owners - {self._identity}:
+            return False
         if self._candidates:
             return _path_of(manifest) == os.path.realpath(self._path)
         return self.includes(store, manifest)
@@ -142,10 +171,68 @@ class FileBackups:
         """Return whether the backup is of another application, rather than of the original of a copy."""
         return _path_of(manifest) in self._unrelated_paths
 
+    @property
+    def _own_path(self) -> str:
+        return os.path.realpath(os.fsencode(self._path.resolve()).decode(errors="replace"))
+
+    def _read_recent(self, history: Iterable[Located], *, completely: bool) -> list[Located]:
+        own_path = self._own_path
+        backups = []
+        own_count = 0
+        for store, manifest in history:
+            if manifest.body.origin.cluster is not None:  # A cluster shares no folder.
+                break
+            backups.append((store, manifest))
+            if _path_of(manifest) == own_path and manifest.identity in (None, self._identity):
+                own_count += 1
+            if not completely and own_count == _RECENT_BACKUPS:
+                break
+        return backups
+
+    def _identity_of(self, store: Store, manifest: Manifest) -> str | None:
+        """No other machine writes to a project's own directory, so a lost identity changes nothing there."""
+        if manifest.identity not in (None, self._identity) and self._is_private(store.address):
+            return None
+        return manifest.identity
+
+    def _has_other_identity(self, store: Store, manifest: Manifest) -> bool:
+        if self._identity is None:  # On a new machine, any backup may be of the lost database.
+            return False
+        return self._identity_of(store, manifest) not in (None, self._identity, *self._predecessors)
+
+    def _learn_identities(self, backups: list[Located]) -> None:
+        own_path = self._own_path
+        identities: dict[str, set[str]] = {}
+        identified = []
+        for store, manifest in backups:
+            if (identity := self._identity_of(store, manifest)) and (rows := manifest.row_count):
+                path = _path_of(manifest)
+                identities.setdefault(path, set()).add(identity)
+                identified.append(IdentifiedBackup(identity, path == own_path, rows))
+        self._identities = identities
+        self._predecessors = find_predecessors(self._identity, identified) if self._identity else set()
+
+    def _newest_of_other_machines(self, backups: list[Located]) -> list[Manifest]:
+        """Return the newest backup of each machine, if none of them can be taken for this one."""
+        own = [located for located in backups if self.includes(*located)]
+        if self._identity is None:
+            # The earlier paths of a database that was restored elsewhere have their own identities.
+            newest = self._newest_by_identity(each for each in own if _path_of(each[1]) == _path_of(own[0][1]))
+            return newest if len(newest) > 1 else []
+        if own:
+            return []
+        return self._newest_by_identity(located for located in backups if _path_of(located[1]) == self._own_path)
+
+    def _newest_by_identity(self, backups: Iterable[Located]) -> list[Manifest]:
+        newest: dict[str, Manifest] = {}
+        for store, manifest in backups:
+            if identity := self._identity_of(store, manifest):
+                newest.setdefault(identity, manifest)
+        return list(newest.values())
+
     def _describe(self, by_path: dict[str, list[Located]]) -> list[BackedUpFile]:
         files = []
         tables_by_manifest = {}
-        project = Project.find()
         for path, backups in by_path.items():
             # A file that was lost and recreated may have no tables.
             store, manifest = next((located for located in backups if located[1].body.tables), backups[0])
@@ -160,7 +247,7 @@ class FileBackups:
                 tables=tables,
                 exists=os.path.lexists(path),
                 folder_exists=os.path.lexists(Path(path).parent),
-                is_private=any(map(project.is_private_store, {folder.address for folder, _ in backups})),
+                is_private=any(self._is_private(folder.address) for folder, _ in backups),
             )
             files.append(file)
         self._tables = tables_by_manifest
@@ -212,6 +299,10 @@ def check_other_file(backup: Manifest, path: Path, store: Store) -> list[str]:
             reason=Reason.BACKUP_AMBIGUOUS,
         )
     return [f"{finding}. Check that this was the same application's database."]
+
+
+def _is_about_whole_server(manifest: Manifest) -> bool:
+    return manifest.body.kind == "physical" or manifest.body.origin.cluster is not None
 
 
 def _path_of(manifest: Manifest) -> str:

@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
+from functools import partial
 from typing import Literal
 
 from matriarch.backup.postgresql.databases import (
@@ -336,9 +337,9 @@ async def _attempt(request: BackupRequest, name: BackupName, prefer: Prefer) -> 
             directory=None if parts is None else parts.summary,
         )
         keys = [request.key] if request.key else []
-        return await in_thread(
-            lambda: complete(store, body, details, dek, marker, keys, lambda b: all_objects_exist(store, b))
-        )
+        of_server = (not task.databases or server.database is None) if request.cluster is None else None
+        is_whole = partial(all_objects_exist, store)
+        return await in_thread(lambda: complete(store, body, details, dek, marker, keys, is_whole, of_server=of_server))
 
 
 def estimate_stored_size(size: int, *, compression: bool) -> int:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import IO
 
 from matriarch.backup.sqlite import restore
-from matriarch.backup.sqlite.identity import has_same_path
+from matriarch.backup.sqlite.identity import own_recent_backups
 from matriarch.backup.sqlite.pages import change_set
 from matriarch.backup.sqlite.pages.hashes import PageHashes
 from matriarch.backup.sqlite.pages.scan import Scan
@@ -22,7 +22,7 @@ from matriarch.decide.sqlite.pages import IdleRecord, was_paused
 from matriarch.repository import catalog, failed_checks, page_chains, page_damage
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import OpenedManifest
-from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
+from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.manifest_reader import KEY_REASONS
 from matriarch.repository.stores.base import ObjectExists, Store
 
@@ -32,8 +32,7 @@ def find_base(store: Store, path: Path, key: Kek | None) -> OpenedManifest | Non
 
     A slot that a rotation added does not count, because the old key would also open the new changes.
     """
-    own = (manifest for manifest in ManifestIndex(store).walk() if has_same_path(manifest, path))
-    for manifest in islice(own, NEIGHBORS):
+    for manifest in islice(own_recent_backups(store, path), NEIGHBORS):
         if (manifest.body.encryption is None) != (key is None) or not is_good_base(store, manifest):
             continue
         try:
