@@ -114,7 +114,7 @@ def test_a_new_machine_with_another_path_keeps_the_earlier_times(machines):
     run("restore")
     target = datetime.now(UTC).isoformat()
     run("backup", "--same-database")
-    assert earlier["name"] in run("restore", "--dry-run", "--target-time", target).output
+    assert json_output("restore", "--yes", "--target-time", target)["backup_id"] == earlier["id"]
 
 
 def test_a_new_machine_chooses_among_several_by_name(machines):

@@ -47,6 +47,7 @@ class ConditionType(StrEnum):
     POSSIBLE_LOSS = "PossibleLoss"
     PRIMARY_SLOW = "PrimarySlow"
     READY = "Ready"
+    RECOVERABLE_HERE = "RecoverableHere"
     RECONCILING = "Reconciling"
     REPLACED_DATA_KEPT = "ReplacedDataKept"
     REPLICA_CURRENT = "ReplicaCurrent"

@@ -125,7 +125,7 @@ def claim(
     stored = store.get(OWNER)
     if stored is not None:
         check_owner(store, stored, system_identifier)
-    is_conditional = _has_conditional_writes(store, stored)
+    is_conditional = has_conditional_writes(store, stored)
     if needs_conditional_writes and not is_conditional:
         raise no_conditional_writes(store.address)
     if stored is not None:
@@ -176,7 +176,7 @@ def check_claim(store: Store, system_identifier: str) -> None:
     """Raise what `claim` would, including the errors of a store that cannot be written, but claim nothing."""
     if (stored := store.get(OWNER)) is not None:
         check_owner(store, stored, system_identifier)
-        _has_conditional_writes(store, stored)
+        has_conditional_writes(store, stored)
 
 
 def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
@@ -203,7 +203,7 @@ def digest(mark: Mapping[str, Any]) -> str:
     return hashlib.sha256(canonical({k: v for k, v in mark.items() if k != "sha256"})).hexdigest()
 
 
-def _has_conditional_writes(store: Store, owner_file: bytes | None) -> bool:
+def has_conditional_writes(store: Store, owner_file: bytes | None) -> bool:
     """Test whether the server refuses a conditional write to an existing key.
 
     Every claim repeats the test, because some servers stop honoring the condition when the bucket's versioning changes.

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Protocol
 
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
@@ -36,6 +37,11 @@ class Probe:
     replayed_at: datetime | None = None  # the last commit that it has
     replication_faults: tuple[Condition, ...] = ()
     replication_nodes: tuple[Node, ...] = ()
+
+    @property
+    def major(self) -> int:
+        """The version may be `17.6` or `19beta1`."""
+        return int("".join(takewhile(str.isdigit, self.version)))
 
 
 @dataclass(frozen=True, slots=True)

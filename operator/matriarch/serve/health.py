@@ -14,9 +14,10 @@ from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, assess
 from matriarch.decide.maintenance.report import RunReport
-from matriarch.decide.recovery.ranges import Method, choose_latest, stated_time
+from matriarch.decide.recovery.ranges import Method, Range, choose_latest, stated_time
 from matriarch.local import outcomes
 from matriarch.local.configuration import Settings
+from matriarch.local.continuous_requirements import check_programs, check_settings
 from matriarch.local.health.lost_backups import loss_conditions, restore_proved_at
 from matriarch.local.health.only_copies import unsaved_key_condition, work_tree_conditions
 from matriarch.local.health.store_reader import STORE_TIMEOUT, StoreContents, StoreReader
@@ -87,16 +88,21 @@ class HealthReader:
         ]
         latest = choose_latest(ranges)
         is_archived = latest is not None and latest.method is Method.STREAM
+        is_continuous = policy.continuous or is_archived
         state = self.continuous.state
         written_until = state.recovery_point if state is not None else None
         until = stated_time(ranges, written_until=written_until, rolled_back_at=outcomes.last_rollback(url))
         failure = state.failure if state is not None else None
-        if failure is None and probe is not None and probe.tablespaces and (policy.continuous or is_archived):
+        if failure is None and probe is not None and probe.tablespaces and is_continuous:
             failure = Failure.of(tablespace_refusal(probe.tablespaces))
         if failure is not None:
             found.append(Condition(ConditionType.SHIPPING, "False", failure.reason, failure.message))
         elif state is None and policy.continuous:
-            found += conditions.archive_conditions(contents, policy, now)
+            found += await self._explain(list(conditions.archive_conditions(contents, policy, now)))
+        if is_continuous and (missing := await self._recovery_failure(probe)):
+            found.append(Condition(ConditionType.RECOVERABLE_HERE, "False", missing.reason, missing.message))
+            until = stated_time(self._logical_ranges(contents, now), rolled_back_at=outcomes.last_rollback(url))
+            is_continuous = False
 
         key_fault = self.settings.key_watch.fault() if self.settings.key_watch else None
         with contextlib.suppress(Refused):  # The settings cannot be read just now.
@@ -116,10 +122,32 @@ class HealthReader:
             conditions=(*found, *advice),
             nodes=probe.replication_nodes if probe else (),
             recoverable_until=until,
-            is_continuous=policy.continuous or is_archived,
             restore_proved_at=restore_proved_at(drill, contents),
+            is_continuous=is_continuous,
         )
         return LocalState(probe, tuple(found), assess(facts), worst_store)
+
+    def _logical_ranges(self, contents: list[StoreContents], now: datetime) -> list[Range]:
+        """Loading a logical backup needs no server on this machine."""
+        ranges = []
+        for reader, store in zip(self.backups.stores, contents, strict=True):
+            logical = tuple(backup for backup in store.backups if backup.manifest.body.kind == "logical")
+            ranges += replace(store, backups=logical, stream=None).ranges(reader.address, now)
+        return ranges
+
+    async def _explain(self, stalled: list[Condition]) -> list[Condition]:
+        """Name the requirement that keeps another process from storing changes, if there is one."""
+        settings = self.settings
+        if stalled and (cause := await check_settings(settings.url, settings.stores, settings.backups.archive_keys)):
+            return [Condition(ConditionType.SHIPPING, "False", cause.reason, cause.message)]
+        return stalled
+
+    async def _recovery_failure(self, probe: Probe | None) -> Failure | None:
+        if (state := self.continuous.state) is not None:
+            return state.recovery_failure
+        if probe is None or self.database.engine == "sqlite":
+            return None
+        return await check_programs(self.settings.url, probe.major)
 
     async def _probe(self) -> Probe | MatriarchError:
         try:

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from functools import cache, partial
 
-from matriarch.backup.continuous import ContinuousState
+from matriarch.backup.continuous import ContinuousState, Failure
 from matriarch.backup.postgresql.continuous import archiver
 from matriarch.backup.postgresql.continuous.archiver import ArchiveRequest, ServerArchiver
 from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
-from matriarch.backup.postgresql.continuous.recovery_check import find_missing, read_needs
 from matriarch.backup.postgresql.continuous.requirements import URL_SETTING
 from matriarch.common.cancellation import StopFlag, together
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
@@ -18,6 +16,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.local import retention
 from matriarch.local.configuration import Settings
+from matriarch.local.continuous_requirements import try_recovery
 from matriarch.local.health.loss_watch import LossWatch
 from matriarch.local.ownership.folder import folder_for_backup, identify
 from matriarch.local.server_facts import archive_server
@@ -26,10 +25,10 @@ from matriarch.repository.generations import list_generations
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.serve.backups import Backups
-from matriarch.sql.server import Server
 from matriarch.sql.sessions import DRIVER_ERRORS
 
 _CHECK_RETRY_SECONDS = 30.0
+_RECHECK_SECONDS = 300.0  # Each check may start a temporary server.
 _SCOPE = (
     "Continuous backups store all databases of the server, and anyone with the key can read them. Unlogged tables "
     "come back empty."
@@ -42,6 +41,7 @@ class PostgresWorker:
         self._backups = backups
         self._subject = f"Database/{name}"
         self._open_folder = cache(partial(open_store, outage=STORE_OUTAGE))
+        self._recovery_failure: Failure | None = None
         policy = settings.backups
         self._archivers = [
             ServerArchiver(
@@ -76,7 +76,7 @@ class PostgresWorker:
         states = [each.state for each in self._archivers]
         points = [state.recovery_point for state in states if state.recovery_point is not None]
         failure = next((state.failure for state in states if state.failure is not None), None)
-        return ContinuousState(min(points, default=None), failure)
+        return ContinuousState(min(points, default=None), failure, self._recovery_failure)
 
     async def run(self) -> None:
         self._record("ContinuousBackupScope", _SCOPE)
@@ -109,16 +109,16 @@ class PostgresWorker:
         return await folder_for_backup(spec, self._open_folder, url, keys=self._settings.backups.archive_keys)
 
     async def _check_this_machine(self) -> None:
-        """The archive is kept up regardless, because another machine may be able to restore it."""
+        """Repeat the check until it passes, so that installing what is missing needs no restart."""
         while True:
-            with contextlib.suppress(MatriarchError, *DRIVER_ERRORS):  # The archivers report a lost server.
-                needs = await read_needs(Server.from_url(self._settings.url))
-                break
-            await asyncio.sleep(_CHECK_RETRY_SECONDS)
-        try:
-            missing = await find_missing(needs)
-        except (MatriarchError, *DRIVER_ERRORS) as error:
-            missing = [f"A temporary server failed: {error}"]
-        if missing:
-            message = f"This machine cannot restore or drill the continuous backup yet. {' '.join(missing)}"
-            self._record("RecoveryNotPossibleHere", message, warning=True)
+            try:
+                failure = await try_recovery(self._settings.url)
+            except (MatriarchError, *DRIVER_ERRORS):  # The archivers report a lost server.
+                await asyncio.sleep(_CHECK_RETRY_SECONDS)
+                continue
+            if failure is not None and failure != self._recovery_failure:
+                self._record(failure.reason, failure.message, warning=True)
+            self._recovery_failure = failure
+            if failure is None:
+                return
+            await asyncio.sleep(_RECHECK_SECONDS)

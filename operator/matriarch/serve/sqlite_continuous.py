@@ -14,13 +14,12 @@ from datetime import UTC, datetime
 from functools import cache, partial
 from pathlib import Path
 
-from matriarch.backup.continuous import ALREADY_RUNNING, ContinuousState, Failure
+from matriarch.backup.continuous import ALREADY_RUNNING, ContinuousState, Failure, require_decrypting_key
 from matriarch.backup.sqlite.pages.shipper import (
     FINAL_ROUND_SECONDS,
     STORE_OUTAGE,
     Destination,
     Shipper,
-    require_decrypting_key,
 )
 from matriarch.common.backoff import backoff
 from matriarch.common.cancellation import StopFlag

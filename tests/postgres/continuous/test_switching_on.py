@@ -12,7 +12,7 @@ from matriarch.backup.postgresql.continuous.base_backups import take_base_backup
 from matriarch.backup.postgresql.continuous.copier import catch_up
 from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
 from matriarch.backup.postgresql.continuous.live_wal import open_live_wal
-from matriarch.backup.postgresql.continuous.recovery_check import find_missing, read_needs
+from matriarch.backup.postgresql.continuous.recovery_check import find_missing, find_missing_programs, read_needs
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
@@ -59,7 +59,7 @@ async def test_missing_programs_locales_and_extensions_are_named(new_server, mon
     locales, extensions = await find_missing(replace(needs, locales={"xx_YY.utf8"}, extensions={"rare", "plpgsql"}))
     assert "xx_YY.utf8" in locales
     assert "rare" in extensions
-    (programs,) = await find_missing(replace(needs, major=99))
+    (programs,) = find_missing_programs(99)
     assert "99" in programs
 
 

@@ -22,6 +22,7 @@ from matriarch.common.console import note, printable
 from matriarch.common.database_url import is_sqlite_url, unwrap_url
 from matriarch.common.database_variables import Piece, find_settings, postgresql_url
 from matriarch.common.errors import Refused
+from matriarch.postgres.version import VERSIONS
 from matriarch.settings.project import DatabaseChoice
 from matriarch.settings.sources.compose import PostgresService, Service, compose_files, read_stack
 from matriarch.settings.sources.dotenv import read_values
@@ -32,6 +33,7 @@ _DATA = "/data"
 _IMAGE_VARIABLE = "MATRIARCH_IMAGE"
 _KEY_VARIABLE = "BACKUP_ENCRYPTION_KEY"
 _PASSWORD_VARIABLE = "MATRIARCH_PGPASSWORD"  # noqa: S105 - a variable's name
+_CONTINUOUS = 'With BACKUP_CONTINUOUS: "true" in its environment, about a minute.'
 _SECRET_NAME = re.compile("PASS|PWD|SECRET", re.IGNORECASE)
 
 
@@ -93,7 +95,7 @@ def print_for_sqlite(file: VolumeFile) -> None:
         "environment": {"DATABASE_URL": _literal(f"file:{_DATA}/{file.path}")},
         "volumes": [f"{file.volume}:{_DATA}"],
     }
-    _print(file.compose_file, settings, {})
+    _print(file.compose_file, settings, {}, _CONTINUOUS)
 
 
 def print_for_postgresql(service: PostgresService, url: str) -> None:
@@ -117,7 +119,17 @@ def print_for_postgresql(service: PostgresService, url: str) -> None:
     if service.networks not in ((), ("default",)):
         # The default network is the way to a bucket, if the database's is internal.
         settings["networks"] = list(dict.fromkeys((*service.networks, "default")))
-    _print(service.file, settings, missing)
+    _print(service.file, settings, missing, _continuous_offer(service.major))
+
+
+def _continuous_offer(major: int | None) -> str:
+    """Only the programs of the server's own major version can replay its WAL."""
+    if str(major) in VERSIONS:
+        return _CONTINUOUS
+    versions = " or ".join(VERSIONS)
+    if major is None:
+        return f"{_CONTINUOUS} This image can restore such a backup only if the server runs PostgreSQL {versions}."
+    return f"This image can restore a continuous backup of PostgreSQL {versions}, but the server runs {major}."
 
 
 def _variable_with(password: str, variables: Mapping[str, str]) -> str | None:
@@ -125,7 +137,7 @@ def _variable_with(password: str, variables: Mapping[str, str]) -> str | None:
     return next((name for name, value in variables.items() if value == password and _SECRET_NAME.search(name)), None)
 
 
-def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str]) -> None:
+def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str], continuous_offer: str) -> None:
     """The service goes to standard output, so that it can be saved as a file."""
     stack = read_stack(file)
     for existing in stack:
@@ -153,7 +165,7 @@ def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str]) 
     for variable, description in needed.items():
         if not defined.get(variable):
             note(printable(f"In .env, set {variable} to {description}."))
-    note('A failure loses up to 24 hours. With BACKUP_CONTINUOUS: "true" in its environment, about a minute.')
+    note(f"A failure loses up to 24 hours. {continuous_offer}")
     writers = ", ".join(_writers(stack, settings)) or "your application"
     note(printable(f"Then add {name} to depends_on of {writers}, so that it stops later and stores the last commits."))
     note(

@@ -114,7 +114,8 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         if all(spec.local for spec in specs):
             note(f"The backups are only on this machine. {PROJECT_FILE} shows how to add a bucket.")
         try:
-            note(describe_loss(Project.find(), database.url))
+            project = Project.find()
+            note(describe_loss(project, database.url, specs, _existing_keys(project)))
         except Refused as error:  # The backup did not need these settings.
             warn(f"`matriarch serve` will not start. {error}")
         note(_NEXT)

@@ -64,6 +64,7 @@ RULES: Mapping[Type, Rule] = {
     Type.SHIPPING: Rule("backups", "critical", "Remove the cause. The changes that wait are then stored."),
     Type.RESTORABLE: Rule("backups", "critical", "Remove the cause, then repeat the drill with `matriarch drill`."),
     Type.OBJECTIVES_MET: Rule("backups", "warning", "Follow the message, or change spec.objectives."),
+    Type.RECOVERABLE_HERE: Rule("backups", "warning", "Install what is missing, or restore on a machine that has it."),
     Type.OUTSIDE_WORK_TREE: Rule("backups", "warning", "Run `matriarch init`, which makes a copy outside it."),
     Type.WAL_EXPIRY: Rule("backups", "warning", "Remove the cause, or the archive keeps growing."),
     Type.VOLUME_PRESSURE: Rule("storage", "warning", "Grow the volume.", "True"),

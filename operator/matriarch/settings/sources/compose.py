@@ -18,6 +18,7 @@ from matriarch.settings.sources.documents import as_list, as_mapping, parse_yaml
 from matriarch.settings.sources.dotenv import read_text, read_values
 
 _FILE = re.compile(r"(docker-)?compose([.-].+)?\.ya?ml")
+_TAGGED_BY_VERSION = ("postgres", "postgresql", "postgis", "pgautoupgrade")
 _IMAGE = re.compile(r"(.*/)?(postgres(ql)?|postgis|pgvector|timescaledb(-ha)?|paradedb|pgautoupgrade)([:@].*)?")
 # $$, $NAME, ${NAME}, ${NAME:-default}, ${NAME:+replacement} and ${NAME:?error}
 _REFERENCE = re.compile(r"\$(?:\$|(?P<bare>\w+)|\{(?P<name>\w+)(?::?(?P<sign>[-?+])(?P<text>(?:\$\{.*?\}|[^}])*))?\})")
@@ -35,6 +36,7 @@ class PostgresService:
     host_names: frozenset[str]  # by which other services reach it
     inner_port: str
     networks: tuple[str, ...]
+    major: int | None = None  # if the image's tag has it
 
     @property
     def url(self) -> str:
@@ -105,7 +107,17 @@ def _postgres(name: str, service: Mapping[str, Any], file: Path, variables: Mapp
         host_names=frozenset({name, *(_interpolate(other, variables) for other in other_names if other)}),
         inner_port=_inner_port(service),
         networks=tuple(map(str, as_mapping(networks) or as_list(networks))),
+        major=_major(_interpolate(service.get("image", ""), variables)),
     )
+
+
+def _major(image: str) -> int | None:
+    """Read tags such as `16.4-alpine` and `2.17.2-pg16`. That of an extension's image may be its own version."""
+    name, _, tag = image.partition("@")[0].rpartition("/")[2].partition(":")
+    match = re.search(r"pg(\d+)", tag)
+    if match is None and name in _TAGGED_BY_VERSION:
+        match = re.match(r"(\d+)", tag)
+    return int(match[1]) if match else None
 
 
 def _named_volumes(service: Mapping[str, Any], variables: Mapping[str, str]) -> dict[str, str]:

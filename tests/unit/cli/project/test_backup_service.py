@@ -58,6 +58,22 @@ def test_the_service_joins_the_databases_network_and_refers_to_its_password():
     assert (service["depends_on"], service["networks"]) == (["db"], ["inner", "default"])
 
 
+@pytest.mark.parametrize(
+    ("image", "is_promised"),
+    [
+        ("postgres:17", True),
+        ("registry.example.com:5000/postgres:18.1-alpine@sha256:16", True),
+        ("postgres:16-alpine", False),
+        ("postgis/postgis:15-3.4", False),
+        ("timescale/timescaledb:2.17.2-pg16", False),
+        ("pgvector/pgvector:pg17", True),
+    ],
+)
+def test_a_minute_is_promised_only_if_the_image_has_the_servers_version(image, is_promised):
+    Path("compose.yaml").write_text(POSTGRESQL.replace("postgres:17", image))
+    assert ("a minute" in run("init", code=Exit.USAGE).stderr) == is_promised
+
+
 def test_a_password_in_the_compose_file_is_not_repeated():
     execute(Path("test.db"), NOTES)
     environment = printed_services(POSTGRESQL)["matriarch-backup"]["environment"]

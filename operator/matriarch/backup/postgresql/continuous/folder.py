@@ -7,6 +7,7 @@ import shutil
 from dataclasses import dataclass
 from datetime import datetime
 
+from matriarch.backup.continuous import require_decrypting_key, store_refusal
 from matriarch.backup.postgresql.continuous.requirements import SLOT_PREFIX
 from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
 from matriarch.backup.postgresql.wal_archive.listing import open_reader, read_listing
@@ -14,7 +15,7 @@ from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import base_of
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.digests import short_digest
-from matriarch.common.errors import Refused, Unavailable
+from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.continuous_wal import MAX_BASES_PER_HOUR
 from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord
@@ -67,19 +68,10 @@ class ArchiveFolder:
 
     def claim(self) -> str:
         """Claim the folder, and return the name of its replication slot. Raises Refused."""
-        if self.keys and not self.keys[0].opens:
-            raise Refused(
-                "Continuous backups must decrypt the WAL that they have stored, to compare it with the server's, but "
-                f"{self.keys[0].id} is a public key. Give the private key. Scheduled backups continue.",
-                reason=Reason.BAD_KEY,
-            )
+        require_decrypting_key(self.keys[0] if self.keys else None)
         self.store.check()
         if not ownership.claim(self.store, None, str(self.system), timestamp(self.store.now())):
-            raise Refused(
-                f"{self.store.address} does not support conditional writes (If-None-Match), so a copy of this server "
-                "could overwrite its WAL. Use another store for continuous backups. Scheduled backups continue.",
-                reason=Reason.STORE_OVERWRITES,
-            )
+            raise store_refusal(self.store.address)
         # A directory can have another path in each container, but its owner file has the time of the claim.
         address = "" if self.spec.local else self.store.address
         return SLOT_PREFIX + short_digest(f"{address} {self.store.get(ownership.OWNER)!r}", length=16)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 
 import asyncpg
@@ -14,7 +13,7 @@ from matriarch.postgres.sql import literal
 from matriarch.sql.server import Server, Session
 
 _NAME = "matriarch serve"
-_PROGRAMS = ("postgres", "pg_controldata", "pg_dump", "psql", "pg_amcheck")
+_PROGRAMS = ("postgres", "pg_controldata", "pg_dump", "psql")
 _LOCALES = """
 SELECT DISTINCT locale FROM pg_catalog.pg_database, unnest(ARRAY[datcollate::text, datctype::text]) AS locale
  WHERE datallowconn
@@ -43,11 +42,19 @@ async def read_needs(server: Server) -> Needs:
     return needs
 
 
-async def find_missing(needs: Needs) -> list[str]:
-    """Return a sentence for each kind of thing that this machine lacks."""
+def find_missing_programs(major: int) -> list[str]:
+    """Return a sentence for the first one. It names the package, which usually has the others too."""
     try:
         for program in _PROGRAMS:
-            await asyncio.to_thread(require_tool, program, needs.major)
+            require_tool(program, major)
+    except Refused as error:
+        return [str(error)]
+    return []
+
+
+async def find_missing(needs: Needs) -> list[str]:
+    """Return a sentence for each kind of thing that a temporary server on this machine lacks."""
+    try:
         async with temporary_server() as temporary:
             await temporary.start_empty(needs.major, {})
             async with temporary.server.session("postgres", name=_NAME) as session:

@@ -17,14 +17,14 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from matriarch.backup.continuous import ContinuousState, Failure
+from matriarch.backup.continuous import ContinuousState, Failure, require_decrypting_key
 from matriarch.backup.sqlite.pages.chain_writer import ChainWriter, PendingChangeSet, find_base
 from matriarch.backup.sqlite.pages.scan import FileStamp, scan
 from matriarch.backup.sqlite.pages.states import is_good_base
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.common.backoff import backoff
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.errors import MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import keeping_reserve
 from matriarch.decide.sqlite.scan_pace import ScanCost, seconds_between_scans
@@ -49,15 +49,6 @@ _IN_MEMORY_BYTES = 4 << 20  # More changed pages wait in a temporary file that h
 class Destination:
     store: Store
     key: Kek | None = field(repr=False)
-
-
-def require_decrypting_key(key: Kek | None) -> None:
-    if key is not None and not key.opens:
-        raise Refused(
-            "Continuous backups compare the database with its last backup, which a public key cannot read. Give the "
-            "private key, or turn them off.",
-            reason=Reason.BAD_KEY,
-        )
 
 
 class Shipper:
