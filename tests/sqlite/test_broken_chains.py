@@ -150,9 +150,10 @@ def test_passed_check_clears_the_record(project, worker):
     assert (stated(project), losses(project)) == ((time_of(last), False), [])
 
 
-def test_missing_change_set_is_still_reported_after_the_repair(project, worker, monkeypatch):
-    change_sets(project)[-1].unlink()
-    monkeypatch.setattr(time, "monotonic", lambda real=time.monotonic: real() + shipper.REVIEW_SECONDS)
+@pytest.mark.parametrize(("position", "seconds"), [(-1, 0), (1, shipper.REVIEW_SECONDS)])
+def test_missing_change_set_is_still_reported_after_the_repair(project, worker, monkeypatch, position, seconds):
+    change_sets(project)[position].unlink()
+    monkeypatch.setattr(time, "monotonic", lambda real=time.monotonic: real() + seconds)
     worker.ship()
     assert dump(restore_state(project)) == dump(project.database)
     assert (len(losses(project)), listed(project)[0]) == (1, 1)

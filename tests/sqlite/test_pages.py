@@ -152,7 +152,7 @@ def test_idle_database_is_not_scanned_but_its_recovery_point_advances(project, s
 
     monkeypatch.setattr(time, "monotonic", lambda real=time.monotonic: real() + shipper.IDLE_RECORD_SECONDS)
     worker.ship()
-    assert (len(scans), store.calls) == (1, {"get": 2, "list": 1, "put": 1})
+    assert (len(scans), store.calls) == (1, {"get": 2, "list": 1, "put": 1, "size": 1})
     assert restorable_until(project.store, ManifestIndex(project.store).walk()) > idle
 
 

@@ -63,6 +63,7 @@ class ChainWriter:
         self.hashes = PageHashes.of_file(restore.read_backup(store, base, stop))
         self.length = 0
         self._folder = page_chains.new_chain_folder(base.body.id)
+        self._last_key: str | None = None
         self._previous = base.manifest.sha256
         self._time = datetime.fromisoformat(base.body.finished)
         self._last_seen = self._time  # when the database last matched the newest change set
@@ -106,14 +107,17 @@ class ChainWriter:
             change_set.write(store, self.base, pending.key, head, pending.pages, stop)
         self.hashes = scan.hashes
         self.length += 1
+        self._last_key = pending.key
         self._previous = head.digest
         self._time = self._last_seen = pending.time
 
     def record_idle(self, store: Store, until: datetime) -> None:
         page_chains.write_idle_record(store, self._folder, IdleRecord(self.length, until))
 
-    def has_failed_check(self, store: Store) -> bool:
-        """Return whether something has met damage in the chain or its base. This lists nothing."""
+    def needs_review(self, store: Store) -> bool:
+        """Return whether the chain has lost its end, or a check has failed for it or its base. This lists nothing."""
+        if self._last_key is not None and store.size(self._last_key) is None:
+            return True
         if page_damage.read_damage(store, self._folder) is not None:
             return True
         return failed_checks.read_failure(store, self.base.manifest) is not None

@@ -130,7 +130,7 @@ class Shipper:
 
     def ship(self) -> None:
         """Run one round. Raises MatriarchError."""
-        is_review = time.monotonic() >= self._next_review or self._has_failed_check()
+        is_review = time.monotonic() >= self._next_review or self._suspects_damage()
         if is_review or self._destination is None:
             self._reconnect()
         assert self._destination is not None
@@ -154,12 +154,12 @@ class Shipper:
             self._next_idle_record = time.monotonic() + IDLE_RECORD_SECONDS
         self.state = ContinuousState(now)
 
-    def _has_failed_check(self) -> bool:
-        """Poll the records that `verify`, a drill or a restore leaves when it meets damage."""
+    def _suspects_damage(self) -> bool:
+        """Poll for a lost end, and for the record that `verify`, a drill or a restore leaves when it meets damage."""
         if self._writer is None or self._destination is None or time.monotonic() < self._next_damage_poll:
             return False
         self._next_damage_poll = time.monotonic() + DAMAGE_POLL_SECONDS
-        return self._writer.has_failed_check(self._destination.store)
+        return self._writer.needs_review(self._destination.store)
 
     def _reconnect(self) -> None:
         destination = self._connect()
