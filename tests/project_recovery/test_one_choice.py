@@ -112,6 +112,22 @@ def test_an_abandoned_state_is_no_protection_while_the_backup_after_it_fails(res
     assert json_output("status")["assessment"]["recoverableUntil"] is not None
 
 
+@pytest.mark.parametrize(
+    ("earlier", "option"), [("--unencrypted", "--allow-unencrypted"), ("--key-file=old.key", "--key-file=old.key")]
+)
+def test_the_backup_after_a_rollback_has_the_projects_key(earlier, option):
+    create_project()
+    Path("old.key").touch(mode=0o600)
+    Path("old.key").write_text(KEY[::-1])
+    backup = json_output("backup", earlier)["id"]
+    add_and_back_up("mistake@example.com")
+
+    run("restore", "--backup", backup, "--to", "file:shop.db", "--yes", option)
+
+    newest = json_output("backups")["backups"][0]
+    assert (newest["state"], newest["rows"]) == ("complete, authentic", 1)
+
+
 def test_a_restore_in_another_checkout_writes_to_no_shared_store(monkeypatch):
     store = Path("disk").absolute()
     first = create_project(f"BACKUP_STORE={store}")

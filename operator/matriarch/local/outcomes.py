@@ -56,7 +56,8 @@ def record_rollback(url: str) -> None:
 
 def last_rollback(url: str) -> datetime | None:
     """Return when this machine last restored the database to an earlier state."""
-    return load_result(url, _ROLLBACK, datetime)
+    time = load_result(url, _ROLLBACK, datetime)
+    return time if time is not None and time <= datetime.now(UTC) else None  # The clock may have been wrong.
 
 
 def record_used_directory(path: str) -> None:

@@ -20,9 +20,9 @@ from matriarch.settings.stores import choose_stores
 
 
 @contextmanager
-def protecting(request: Request, restored: Manifest, access: StoreAccess, options: StoreOptions) -> Iterator[None]:
+def protecting(request: Request, restored: Manifest, options: StoreOptions) -> Iterator[None]:
     """Surround a restore. Afterwards, the project's backups continue from the restored state."""
-    own = _project_stores(request.url, access, options)
+    own = None if request.is_latest else _project_stores(request.url, options)
     stores = own.run(rollback.stores_to_update(own, request), "Checking the stores") if own else []
     yield
     if request.is_project:
@@ -33,13 +33,18 @@ def protecting(request: Request, restored: Manifest, access: StoreAccess, option
             own.note(message)
 
 
-def _project_stores(url: str, access: StoreAccess, options: StoreOptions) -> StoreAccess | None:
-    """Return None unless `url` is the project's database."""
+def _project_stores(url: str, options: StoreOptions) -> StoreAccess | None:
+    """Return None unless `url` is the project's database.
+
+    The next backup follows the settings. The options may name an earlier key, or accept an unencrypted backup.
+    """
     with suppress(Refused):  # The restore may have been given all that it needs, without these settings.
         project = Project.find()
         database = project.database(None, quiet=True) if project.has_store else None
         if database is not None and database.identity == DatabaseChoice(url).identity:
-            return access if access.are_configured else StoreAccess(StoreOptions())
+            given = options if options.store is None else StoreOptions()
+            own = StoreAccess(StoreOptions(endpoint=given.endpoint))
+            return own if own.keys else StoreAccess(StoreOptions(endpoint=given.endpoint, key_file=given.key_file))
     return None
 
 

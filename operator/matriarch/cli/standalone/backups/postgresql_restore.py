@@ -47,7 +47,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
     if choice.recovery is not None and not request.replays:
         earlier = "--target-time" if choice.state_time else "--backup"
         note(f"restoring {choice.description}; {earlier} chooses an earlier state")
-    with protecting(request, choice.opened.manifest, access, options):
+    with protecting(request, choice.opened.manifest, options):
         done = access.run(restores.apply(access, request, choice))
         subject = choice.description[0].upper() + choice.description[1:] if choice.state_time else choice.description
         _show_restored(subject, done, access.tracker.warnings, options)

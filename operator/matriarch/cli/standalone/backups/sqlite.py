@@ -69,7 +69,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
     if replaces:
         outcome = "deleted" if options.drop_old else "kept beside it"
         terminal.confirm(f"Replace {path} with {source.description}? The current file is {outcome}.", yes=options.yes)
-    with protecting(request, source.opened.manifest, access, options):
+    with protecting(request, source.opened.manifest, options):
         interrupted = "the database is either unchanged or completely restored"
         done = access.run(restores.apply(access, request, source, replaces=replaces), interrupted=interrupted)
         if not replaces:
