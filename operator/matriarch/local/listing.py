@@ -44,12 +44,12 @@ class FolderListing(NamedTuple):
 def list_folder(store: Store, keys: tuple[Kek, ...]) -> FolderListing:
     catalog, restorable = read_everything(store, keys)
     states = dict(
-        map_ahead(lambda backup: (backup.id, _state(store, backup, keys)), restorable.backups, PARALLEL_REQUESTS)
+        map_ahead(lambda backup: (backup.id, state_of(store, backup, keys)), restorable.backups, PARALLEL_REQUESTS)
     )
     return FolderListing(store.address, catalog, states, restorable)
 
 
-def _state(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> BackupState:
+def state_of(store: Store, backup: StoredBackup, keys: tuple[Kek, ...]) -> BackupState:
     manifest = backup.manifest
     if backup.defects:
         defect = backup.defects[0]

@@ -20,7 +20,7 @@ from matriarch.backup.postgresql.logical.fingerprint import Difference
 from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli.options import StoreOptions
-from matriarch.cli.standalone.backups import listing, recovery_window
+from matriarch.cli.standalone.backups import recovery_window
 from matriarch.cli.terminal import Exit
 from matriarch.common import pki
 from matriarch.common.errors import Corrupt, Unavailable
@@ -31,6 +31,7 @@ from matriarch.controller.cluster import actions
 from matriarch.decide.cluster.actions import BeginSwitchover
 from matriarch.decide.cluster.facts import SavedState, Switchover
 from matriarch.decide.restore.recovery_window import BaseBackup, recovery
+from matriarch.local import listing
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository.stores.local import LocalDirectory
 from tests.unit.support.stored_backups import ORIGIN, add_backup, store
