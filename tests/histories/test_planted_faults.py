@@ -50,7 +50,7 @@ FAULTS = {
         "repository/page_damage.py",
         "store.put(_key(chain.folder), canonical(record))",
         "pass",
-        "sqlite folder 7d: stop_serve; damage corrupt changes 0 folder verify",
+        "sqlite folder 7d: damage corrupt changes 0 folder verify",
     ),
     "a loss is not reported": Fault(
         Law.PROTECTION_REPAIRS_ITSELF,

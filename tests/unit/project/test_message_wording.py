@@ -21,6 +21,7 @@ from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups import recovery_window
+from matriarch.cli.standalone.backups.listing import backups
 from matriarch.cli.terminal import Exit
 from matriarch.common import pki
 from matriarch.common.errors import Corrupt, Unavailable
@@ -105,12 +106,12 @@ def test_a_damaged_object_is_reported_once(error: Corrupt) -> None:
 
 def test_the_exit_code_of_a_listing_follows_the_state(store: LocalDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     manifest = add_backup(store, 1)
-    state_of = listing._state
-    monkeypatch.setattr(listing, "_state", lambda *args: state_of(*args)._replace(text="any wording"))
-    listing.backups(StoreOptions(store=store.address, output="json"))
+    state_of = listing.state_of
+    monkeypatch.setattr(listing, "state_of", lambda *args: state_of(*args)._replace(text="any wording"))
+    backups(StoreOptions(store=store.address, output="json"))
     store.delete(manifest.body.object.path)
     with pytest.raises(SystemExit) as raised:
-        listing.backups(StoreOptions(store=store.address, output="json"))
+        backups(StoreOptions(store=store.address, output="json"))
     assert raised.value.code == Exit.DEGRADED
 
 
