@@ -21,6 +21,8 @@ SOUND = [
     "sqlite folder 2d: backup logical; damage delete manifest 0 folder wait; acknowledge_loss; expire policy",
     "postgresql folder 2d: undo; restart_database crash",
     "postgresql folder 7d: days 8; expire policy",
+    "postgresql folder 7d: damage corrupt changes 0 folder verify",
+    "postgresql folder 7d: damage corrupt base 0 folder verify",
 ]
 
 

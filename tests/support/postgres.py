@@ -57,12 +57,12 @@ class Postgres:
         with (self.data / "postgresql.conf").open("a") as file:
             file.write(f"{_SETTINGS}port = {self.port}\n{settings}\n")
 
-    def start(self) -> None:
+    def start(self, until: str = "ready to accept connections") -> None:
         with self._log.open("w") as log:
             command = [self.programs / "postgres", "-D", self._configuration]
             self.process = subprocess.Popen(command, stderr=log, cwd="/", env=self._environment, **self.account)
         output = self._log.read_text
-        wait("PostgreSQL", lambda: "ready to accept connections" in output(), timeout=PATIENCE, poll=0.05, show=output)
+        wait("PostgreSQL", lambda: until in output(), timeout=PATIENCE, poll=0.05, show=output)
 
     def stop(self, *, crash: bool = False) -> None:
         if self.process is not None:

@@ -79,6 +79,8 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
     newest = parse_timestamp(contents.good[0].body.finished) if contents.good else None
     if store.obstacle is not None and store.is_stale:  # Its backups succeed, but protect nothing.
         return Reason.STALE_DATABASE, str(store.obstacle)
+    if contents.problem == contents.wal_gap:
+        return "WalGap", contents.wal_gap
     if contents.problem is not None:
         return "StoreDamaged" if contents.readable else "StoreUnavailable", contents.problem
     if policy.lacks_key:
@@ -150,6 +152,12 @@ def archive_conditions(stores: Sequence[StoreContents], policy: BackupPolicy, no
         if contents.readable and (until is None or now - until > allowed):
             state = f"the stored changes end at {rfc3339(until)}" if until else "no changes are stored yet"
             yield Condition(ConditionType.SHIPPING, "False", "NotArchiving", f"Continuous backups are on, but {state}.")
+
+
+def earlier_gap_conditions(stores: Sequence[StoreContents]) -> Iterator[Condition]:
+    for contents in stores:
+        if contents.earlier_gap:
+            yield Condition(ConditionType.WAL_CONTINUOUS, "False", "EarlierGap", contents.earlier_gap)
 
 
 def availability_condition(address: str, result: Probe | MatriarchError) -> Condition:

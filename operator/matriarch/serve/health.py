@@ -76,6 +76,7 @@ class HealthReader:
             found += [*conditions.probe_conditions(probe), *probe.replication_faults]
         found += loss_conditions(self.settings.stores, contents)
         found += conditions.key_conditions(contents, policy, now)
+        found += conditions.earlier_gap_conditions(contents)
         found += conditions.drill_conditions(drill)
         found += conditions.migration_conditions(migrations)
         found += conditions.lost_change_conditions(contents)

@@ -62,7 +62,8 @@ def test_paused_process_loses_its_slot_and_continues_after_the_gap(new_server, n
     project = new_project(server)
     serve = archiving(project)
     before_gap = server.add_note(1)
-    project.await_archived(server.add_note(2))
+    idle = server.add_note(2)  # No commit follows this time in the archive.
+    project.await_archived(idle)
 
     serve.process.send_signal(signal.SIGSTOP)
     server.write_segments(6)
@@ -78,6 +79,8 @@ def test_paused_process_loses_its_slot_and_continues_after_the_gap(new_server, n
     assert project.refusal("restore", "--yes", "--target-time", in_gap) == "TargetTooLate"
     project.run("restore", "--yes", "--target-time", before_gap)
     assert server.notes() == [1]
+    project.run("restore", "--yes", "--target-time", idle)
+    assert server.notes() == [1, 2]
     project.run("restore", "--yes", "--target-time", after_gap)
     assert server.notes() == [1, 2, 3, 4]
 

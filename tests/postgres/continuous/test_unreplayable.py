@@ -11,7 +11,7 @@ from datetime import datetime
 
 import pytest
 
-from matriarch.backup.postgresql.continuous.window import restorable_until
+from matriarch.backup.postgresql.continuous.window import restorable_until, stream_end
 from matriarch.backup.postgresql.wal_archive.unreplayable import Unreplayable, find_unreplayable
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from tests.postgres.archive.archivebed import KEY
@@ -202,7 +202,7 @@ def test_archive_ends_at_a_tablespace_and_resumes_when_it_is_dropped(new_server,
     server.sql("ALTER TABLE note SET TABLESPACE pg_default; DROP TABLESPACE roomy")
     serve.await_event("BaseBackupComplete")
     project.await_archived(server.add_note(3))
-    assert status(project)[0] == []
+    assert status(project)[0] == ["EarlierGap"]
     assert copied_notes(project, "resumed") == [1, 2, 3]
     assert serve.output.count("BaseBackupComplete") == 1
 
@@ -306,6 +306,9 @@ def test_no_recovery_passes_an_archived_tablespace(new_server, new_project, majo
     assert copied_notes(project, "named", "--target-time", re.findall(r"\d{4}-\S+Z", refusal)[-1]) == [1]
     assert copied_notes(project, "at_lsn", "--target-lsn", format_lsn(lsn)) == [1]
     assert files_in(disk) == untouched
+    end = stream_end(project.store(), (KEY,))
+    assert "cannot be replayed" in end.fault
+    assert end.until < datetime.fromisoformat(after)
 
     # A `serve` that finds such an archive promises nothing more, until it has a new base backup.
     serve = project.serve()

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from dev.servers.s3 import S3Server
+from matriarch.backup.postgresql.wal_archive.listing import GAP_NOTICE, SegmentFault
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.result import Result
 from matriarch.jobs.runner import Job
@@ -50,7 +51,9 @@ def run_checked_drill(store: StoreSpec, folder: Path, backup: OpenedManifest, **
 
 
 def list_objects(store: Store) -> list[tuple[str, int, Any]]:
-    return sorted((e.key, e.size, e.modified) for e in store.list("") if not e.key.startswith(f"{CHECKS}/"))
+    """Leave out the records of what a check has found."""
+    entries = (e for e in store.list("") if not e.key.startswith((f"{CHECKS}/", GAP_NOTICE)))
+    return sorted((e.key, e.size, e.modified) for e in entries if not e.key.endswith(tuple(SegmentFault)))
 
 
 def find_leftovers(folder: Path) -> list[str]:

@@ -16,7 +16,15 @@ from datetime import UTC, datetime
 from typing import Literal
 
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, leads, reach, timeline_at, timeline_starts
+from matriarch.decide.restore.recovery_window import (
+    BaseBackup,
+    IdleRecord,
+    leads,
+    newest_timeline,
+    reach,
+    timeline_at,
+    timeline_starts,
+)
 from matriarch.decide.restore.segment_ranges import SegmentRanges
 from matriarch.decide.restore.wal_gaps import SETTLED_AFTER
 from matriarch.decide.verdict import Verdict
@@ -116,20 +124,22 @@ class Route:
     """The timeline that a recovery follows, and how far it can get.
 
     `end` is the LSN after the last byte that is available without a gap, and `until` is when that byte was stored.
-    `lacks` names the segment that is missing at `end`, if the archive shows any later WAL. If the source
-    was idle after `end`, `idle` is set and `until` includes that period.
+    `lacks` names the segment that is missing at `end`, if the archive shows any later WAL, or that `is_damaged`.
+    If the source was idle after `end`, `idle` is set and `until` includes that period.
     """
 
     timeline: int
     end: int
     until: datetime
     lacks: str = ""
+    is_damaged: bool = False
     idle: IdleRecord | None = None
 
     @property
     def gap_note(self) -> str:
         """A sentence to append when a recovery may not reach its target because of `lacks`, or an empty string."""
-        return f" {self.lacks} is not in the archive, so later WAL cannot be replayed." if self.lacks else ""
+        state = "damaged" if self.is_damaged else "not in the archive"
+        return f" {self.lacks} is {state}, so later WAL cannot be replayed." if self.lacks else ""
 
     def is_complete_at(self, target: Target) -> bool:
         """Return whether the idle record shows that no write before a time target lies after `end`."""
@@ -162,8 +172,7 @@ def route(
     """
     if (hidden := archive.history_error(base)) is not None:
         return hidden
-    timeline = max((t for t, line in archive.histories.items() if leads(base, line)), default=base.timeline)
-    line = archive.histories.get(timeline, ()) if timeline != base.timeline else ()
+    timeline, line = newest_timeline(base, archive.histories)
     lost = _timeline_without_history(base, timeline, archive)
     segments = archive.stored
     if lost is not None:  # it may be the right timeline, so follow no WAL past its possible start
@@ -175,10 +184,11 @@ def route(
     is_idle_later = lost is None and _is_idle_after(archive.idle, timeline, number)
     forks_later = lost is None and number < begins[-1][1]
     lacks = segment_name(timeline_at(begins, number), far.last) if behind or is_idle_later or forks_later else ""
-    result = Route(timeline=timeline, end=far.last, until=far.last_time, lacks=lacks)
-    if archive.idle is not None and lost is None and archive.idle.continues(timeline, far.last):
-        result = replace(result, until=max(result.until, archive.idle.until), idle=archive.idle)
-    torn = torn and not is_idle_later  # An idle record is written when no upload is pending.
+    is_damaged = (timeline_at(begins, number), number) in segments.damaged
+    result = Route(timeline=timeline, end=far.last, until=far.last_time, lacks=lacks, is_damaged=is_damaged)
+    if archive.idle is not None and lost is None and (idle := archive.idle.ending_at(timeline, far.last)):
+        result = replace(result, until=max(result.until, idle.until), idle=idle)
+    torn = torn and not is_idle_later and not is_damaged  # An idle record is written when no upload is pending.
     if torn and behind and (last_upload := archive.last_upload) is not None:
         torn = min(map(segments.earliest_upload, behind)) >= last_upload - SETTLED_AFTER
     if written is not None and target.kind == "time" and result.holds(written, archive):
@@ -311,6 +321,8 @@ def _refusal(
             f" {lost[0]:08X}.history is not in the archive, although WAL of its timeline is. Put it back: without it, "
         )
         gap += f"the timeline after {format_lsn(recovery_route.end)} is unknown."
+    elif recovery_route.is_damaged:
+        gap = f"{recovery_route.gap_note} `matriarch verify` checks it again."
     elif forks:
         gap = f" {segment_name(missing, recovery_route.end)} is not in the archive yet, and its timeline begins there."
     elif recovery_route.lacks:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from types import MappingProxyType
 
-from matriarch.decide.restore.segment_ranges import SegmentRanges
+from matriarch.decide.restore.segment_ranges import NO_END, SegmentRanges
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file
 
@@ -36,6 +36,12 @@ class IdleRecord:
 
     segment: str
     until: datetime
+    before_gaps: tuple[IdleRecord, ...] = ()
+    """Earlier statements about segments that were then lost. Nothing else shows how far the WAL before them reaches."""
+
+    def ending_at(self, timeline: int, end: int) -> IdleRecord | None:
+        """Return the statement that continues WAL which ends at this position."""
+        return next((record for record in (self, *self.before_gaps) if record.continues(timeline, end)), None)
 
     def continues(self, timeline: int, end: int) -> bool:
         """Return whether WAL that ends at this position has all writes up to `until`."""
@@ -62,6 +68,8 @@ class RecoveryRange:
     """The name of the first segment in that gap."""
     last_segment: tuple[int, int] | None = None
     """The timeline and number of the segment that ends at `last`."""
+    is_blocked: bool = False
+    """That segment has a record that cannot be replayed, so the range ends inside it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,6 +183,7 @@ def reach(
 ) -> RecoveryRange:
     """Return how far WAL reaches from `base` on `timeline`. `listed` also has the damaged segments."""
     listed = usable if listed is None else listed
+    usable = usable.without(listed.damaged)
     begins = timeline_starts(base, line_of)
     gap_end = listed.end_of_timeline(timeline)
     if timeline != base.timeline:
@@ -182,14 +191,20 @@ def reach(
     number = base.stop // SEGMENT_SIZE
     last_time = base.finished
     last_segment = None
-    for segments in usable.along(begins, number):
+    blocking = [n for t, n in listed.unreplayable if n >= number and t == timeline_at(begins, n)]
+    for segments in usable.along(begins, number, min(blocking) + 1 if blocking else NO_END):
         if segments.first > number:
             gap_end = segments.first
             break
         number = segments.end
         last_time = max(last_time, usable.latest_upload(segments))
         last_segment = (segments.timeline, number - 1)
-    has_gap = number < gap_end
+    is_blocked = last_segment in listed.unreplayable
+    gap = ""
+    if is_blocked:
+        gap = f"{_name(begins, number - 1)} has a record that cannot be replayed."
+    elif number < gap_end:
+        gap = _describe_gap(number, gap_end, begins, listed)
     return RecoveryRange(
         backup=base.id,
         timeline=timeline,
@@ -198,9 +213,33 @@ def reach(
         first_time=base.finished,
         last_time=last_time,
         last_segment=last_segment,
-        gap=_describe_gap(number, gap_end, begins, listed) if has_gap else "",
-        gap_start=_name(begins, number) if has_gap else None,
+        is_blocked=is_blocked,
+        gap=gap,
+        gap_start=_name(begins, number) if gap else None,
     )
+
+
+def newest_timeline(base: BaseBackup, histories: Mapping[int, tuple[Switch, ...]]) -> tuple[int, tuple[Switch, ...]]:
+    """Return the newest timeline that descends from the backup, and its history unless it is the backup's own."""
+    timeline = max((t for t, line in histories.items() if leads(base, line)), default=base.timeline)
+    return timeline, histories[timeline] if timeline != base.timeline else ()
+
+
+def all_timeline_starts(timeline: int, line_of: Sequence[Switch]) -> list[tuple[int, int]]:
+    """Like `timeline_starts`, from the first timeline of the history."""
+    first = line_of[0].parent if line_of else timeline
+    return [(first, 0)] + [(switch.timeline, switch.lsn // SEGMENT_SIZE) for switch in line_of]
+
+
+def connected_from(stored: SegmentRanges, begins: Sequence[tuple[int, int]], end: int) -> int:
+    """Return the LSN from which a recovery can replay every segment up to the boundary `end`."""
+    number = end // SEGMENT_SIZE
+    usable = stored.without(stored.damaged | stored.unreplayable)
+    for segments in reversed(list(usable.along(begins, 0, number))):
+        if segments.end != number:
+            break
+        number = segments.first
+    return number * SEGMENT_SIZE
 
 
 def _name(begins: Sequence[tuple[int, int]], number: int) -> str:

@@ -37,10 +37,15 @@ def _end_of(segments: SegmentRange) -> tuple[int, int]:
 
 
 class SegmentRanges(Mapping[tuple[int, int], datetime]):
-    """Maps (timeline, segment number) to the time when the store received the segment. `ranges` is sorted."""
+    """Maps (timeline, segment number) to the time when the store received the segment. `ranges` is sorted.
+
+    The segments that are known to be `damaged`, or to have an `unreplayable` record, are in `ranges` too.
+    """
 
     def __init__(self) -> None:
         self.ranges: list[SegmentRange] = []
+        self.damaged: set[tuple[int, int]] = set()
+        self.unreplayable: set[tuple[int, int]] = set()
         self._times = array("d")
         self._block_latest: list[float] = []
         self._latest: dict[tuple[int, int], datetime] = {}

@@ -59,7 +59,7 @@ def find_gaps(
     bases = sorted(bases, key=lambda b: b.stop)
     if not bases:
         return "The archive's store has no good physical backup, and WAL alone cannot be restored: take one."
-    if overdue == _NO_SEGMENT:
+    if overdue == _NO_SEGMENT and not stored.damaged and not stored.unreplayable:
         return ()
 
     # Find the backups from which recovery can reach the newest timeline.
@@ -86,7 +86,8 @@ def find_gaps(
         following = bisect_right(ranges, base_range.last, key=lambda span: span.first)
         until = ranges[following].first_time if following < len(ranges) else None
         missing = (timeline_at(timeline_starts(base, history), first), first)
-        if missing > (settled if until is None else overdue):  # it may be in flight
+        is_known = base_range.is_blocked or missing in stored.damaged
+        if not is_known and missing > (settled if until is None else overdue):  # it may be in flight
             continue
         if until is None or first >= first_archived:  # WAL from before archiving began is not a gap
             gaps_by_lsn[base_range.last] = WalGap(since=base_range.last_time, until=until, lacking=base_range.gap)

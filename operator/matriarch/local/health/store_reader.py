@@ -10,7 +10,7 @@ from datetime import datetime
 from functools import cache
 
 from matriarch.backup.continuous import StreamEnd
-from matriarch.backup.postgresql.continuous.window import stream_end
+from matriarch.backup.postgresql.continuous.window import earlier_gap, stream_end
 from matriarch.backup.postgresql.wal_archive.overview import restorable_now
 from matriarch.backup.sqlite.pages import states as sqlite_states
 from matriarch.common.cache import Cached
@@ -63,6 +63,10 @@ class StoreContents:
     """How far the WAL or the change sets of a continuous backup can be restored."""
     lost_changes: tuple[str, ...] = ()
     """Describes the periods in the retention window that SQLite's damaged change sets have cost."""
+    wal_gap: str = ""
+    """The gap in the WAL that no base backup follows. It is also the `problem`, unless there is another."""
+    earlier_gap: str = ""
+    """A gap that a base backup has closed, while it cuts the retention period."""
     losses: tuple[Loss, ...] = ()
     """Those of all generations, also the acknowledged ones."""
 
@@ -157,6 +161,7 @@ class _FolderReader:
         self._inspection_key: object = None
         self._wal_gap = ""
         self._lost_changes: tuple[str, ...] = ()
+        self._earlier_gap = ""
         self._archived: tuple[float, StreamEnd | None] | None = None  # with the monotonic time of reading it
 
     def list_manifests(self) -> catalog.Catalog:
@@ -192,8 +197,16 @@ class _FolderReader:
         problems = [newest_problem, *manifest_errors, self._wal_gap]
         has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
         problem = next(filter(None, problems), None)
-        contents = StoreContents(backups, problem, has_key=has_key, foreign=foreign, stream=stream)
-        return replace(contents, lost_changes=self._lost_changes)
+        return StoreContents(
+            backups,
+            problem,
+            has_key=has_key,
+            foreign=foreign,
+            stream=stream,
+            lost_changes=self._lost_changes,
+            wal_gap=self._wal_gap,
+            earlier_gap=self._earlier_gap,
+        )
 
     def _stream_end(self, own: list[StoredBackup], listing: catalog.Catalog) -> StreamEnd | None:
         is_sqlite = any(backup.manifest.body.sqlite for backup in own)
@@ -232,6 +245,8 @@ class _FolderReader:
             self._wal_gap = archive.archive_problem if archive.open_gap is not None else ""
             own = [manifest for manifest in listing.manifests if manifest.body.id in own_ids]
             self._lost_changes = sqlite_states.describe_losses(self._store, own, self._policy.retention_days)
+            if any(manifest.body.physical for manifest in listing.manifests):
+                self._earlier_gap = earlier_gap(self._store, self._policy.archive_keys, self._policy.retention_days)
         self._inspected = inspected
         self._inspection_key = cache_key
         return backups

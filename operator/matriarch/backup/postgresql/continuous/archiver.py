@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -19,18 +20,22 @@ from matriarch.backup.postgresql.continuous.base_backups import take_base_backup
 from matriarch.backup.postgresql.continuous.copier import Segment, SegmentCopier, copy_open_commits
 from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
 from matriarch.backup.postgresql.continuous.live_wal import LiveWal, open_live_wal
-from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.fault_records import note_gap
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
-from matriarch.backup.postgresql.wal_archive.segment import TEXT_LIMIT
 from matriarch.common.backoff import backoff
 from matriarch.common.cancellation import StopFlag, in_thread, together
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.continuous_wal import Coverage, is_base_due, retained_wal_limit, slot_position
+from matriarch.decide.backup.continuous_wal import (
+    MAX_BASES_PER_HOUR,
+    Coverage,
+    is_base_due,
+    retained_wal_limit,
+    slot_position,
+)
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.timeline import history_file
 from matriarch.repository import generations
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
@@ -39,11 +44,12 @@ from matriarch.sql.server import Server
 
 MIN_INTERVAL = 45.0  # seconds between switches; each costs the server a whole segment
 POLL_SECONDS = 1.0
+INSPECTION_SECONDS = 60.0
 RETENTION_SECONDS = 6 * 3600.0
 _MAX_RETRY_SECONDS = 10.0
 _REFUSED_RETRY_SECONDS = 30.0
 _MAX_BASE_RETRY_SECONDS = 3600.0
-_INSPECTION_SECONDS = 600.0  # A base backup may be deleted, or fail a drill.
+_BASES_MAX_AGE = 600.0  # Another process may take a base backup.
 _WAL_GAP = "WalGap"
 _AFTER_GAP = (
     "Times from then until the end of the next base backup cannot be restored; `matriarch verify --recovery` lists "
@@ -87,6 +93,8 @@ class _Progress:
     retention_at: float = float("-inf")
     base_failures: int = 0
     base_not_before: float = 0.0
+    bases_taken_at: deque[float] = field(default_factory=lambda: deque(maxlen=MAX_BASES_PER_HOUR))
+    has_gap: bool = False  # until a base backup follows it
 
 
 class ServerArchiver:
@@ -121,7 +129,7 @@ class ServerArchiver:
             system = live.facts.system
             spec = self._claim.spec if self._claim is not None else await request.find_folder(system)
             folder = ArchiveFolder(spec, request.keys, system, stop)
-            bases = await in_thread(lambda: folder.bases(live.facts.timeline))
+            bases = await in_thread(lambda: folder.bases(live.facts))
             copier = await copy_open_commits(live, folder, await live.sample()) if bases else None
             if copier is None or not copier.continues(bases):
                 raise Refused(
@@ -226,6 +234,7 @@ class _Connection:
         self._sampled = asyncio.Event()
         self._tablespace_before: int | None = None  # an LSN before which a tablespace that still exists was created
         self._bases: list[BaseBackup] = []
+        self._bases_read_at = float("-inf")
         self._recorded: tuple[int, float] | None = None  # the position and the monotonic time of the last record
 
     async def run(self) -> None:
@@ -341,7 +350,8 @@ class _Connection:
         if self._is_record_due(copier):
             until = await copier.record()
             self._recorded = (copier.archived, time.monotonic())
-            self._progress.recovery_point = until or self._progress.recovery_point
+            if self._has_base:  # An inspection may have found a loss meanwhile.
+                self._progress.recovery_point = until or self._progress.recovery_point
 
     def _require_no_earlier_tablespace(self, copier: SegmentCopier) -> None:
         """Release 0.7 archived past CREATE TABLESPACE. No base backup can have followed while the tablespace exists."""
@@ -376,24 +386,21 @@ class _Connection:
         copier = SegmentCopier(live, folder, self._coverage)
         if end is not None:
             await copier.continue_archive(end)
-        await self._store_history()
-        self._bases = await in_thread(lambda: folder.bases(live.facts.timeline))
+        await self._read_bases()
         self._copier = copier
         if self._bases and end is not None and not self._has_base:
-            self._progress.base_failure = _OPEN_GAP
+            self._progress.recovery_point = None
+            self._report_gap("The archive has a gap.")
         return copier
-
-    async def _store_history(self) -> None:
-        """A server that was once promoted or recovered has a history file for its timeline."""
-        name = WalName(history_file(self._live.facts.timeline), "history")
-        content = await self._live.read_beginning(name, TEXT_LIMIT)
-        if content and not await in_thread(lambda: self._folder.wal.has(name)):
-            await in_thread(lambda: self._folder.publish(name, content))
 
     def _skip_gap(self, copier: SegmentCopier, cause: Refused) -> None:
         """Leave out the next segment. Those after it are of no use, so continue with the open one."""
         copier.skip_to(max(copier.archived + SEGMENT_SIZE, self._coverage.latest.closed))
+        self._report_gap(str(cause))
+
+    def _report_gap(self, cause: str) -> None:
         message = f"{cause} {_AFTER_GAP}"
+        self._progress.has_gap = True
         self._progress.base_failure = Failure(_WAL_GAP, message)
         self._request.on_warning(_WAL_GAP, message)
 
@@ -403,17 +410,57 @@ class _Connection:
             await asyncio.sleep(POLL_SECONDS)
             if self._copier is None:
                 continue
-            if time.monotonic() - inspected_at > _INSPECTION_SECONDS:
+            if time.monotonic() - inspected_at > INSPECTION_SECONDS:
                 inspected_at = time.monotonic()
-                with contextlib.suppress(MatriarchError):  # The uploads report a failing store.
-                    self._bases = await in_thread(lambda: self._folder.bases(self._live.facts.timeline))
-            failure = self._progress.base_failure
-            if failure is not None and failure.reason == _WAL_GAP and self._has_base:  # whichever process took it
-                self._progress.base_failure = None
+                await self._inspect(self._copier)
+            if self._progress.has_gap and self._has_base:  # whichever process took it
+                await self._close_gap()
             if self._is_base_due(self._copier):
                 await self._take_base_backup()
             elif time.monotonic() - self._progress.retention_at > RETENTION_SECONDS:
                 await self._apply_retention()
+
+    async def _inspect(self, copier: SegmentCopier) -> None:
+        """Notice what the store has lost, and what others have found damaged. Raises Refused (SplitBrain)."""
+        try:
+            if self._has_base and (cause := await self._find_loss(copier)):
+                copier.disconnect_before(max(copier.archived, self._bases[0].stop + 1))
+                self._progress.recovery_point = None  # It lies beyond the loss.
+                self._report_gap(cause)
+            if not self._has_base or time.monotonic() - self._bases_read_at > _BASES_MAX_AGE:
+                await self._read_bases()
+        except MatriarchError as error:  # The uploads report a failing store.
+            if isinstance(error, Refused) and error.reason == ArchiveReason.SPLIT_BRAIN:
+                raise
+
+    async def _find_loss(self, copier: SegmentCopier) -> str:
+        """Return why the newest base backup no longer reaches the archive's end, or an empty string."""
+        folder = self._folder
+        base = self._bases[0]
+        if not await in_thread(lambda: folder.is_still_good(base)):
+            return f"The base backup {base.id} in {folder.store.address} is missing or damaged."
+        last = self._live.name_at(copier.archived - 1)  # first, so that the listing has it
+        listing = await in_thread(lambda: folder.list_after(base))
+        if (newest := max(listing.segments.timelines, default=0)) > self._live.facts.timeline:
+            message = f"Another server continues {folder.store.address} on timeline {newest}."
+            raise Refused(message, reason=ArchiveReason.SPLIT_BRAIN)
+        connected_from = await in_thread(lambda: folder.connected_from(listing, last))
+        if connected_from <= base.stop:
+            return ""
+        name = self._live.name_at(connected_from - 1)
+        return f"{name} in {folder.store.address} is missing, is damaged or cannot be replayed."
+
+    async def _read_bases(self) -> None:
+        self._bases = await in_thread(lambda: self._folder.bases(self._live.facts))
+        self._bases_read_at = time.monotonic()
+
+    async def _close_gap(self) -> None:
+        progress = self._progress
+        if progress.base_failure is not None and progress.base_failure.reason == _WAL_GAP:
+            progress.base_failure = None
+        with contextlib.suppress(MatriarchError):  # The next poll tries again.
+            await in_thread(lambda: note_gap(self._folder.store))
+            progress.has_gap = False
 
     def _is_base_due(self, copier: SegmentCopier) -> bool:
         progress = self._progress
@@ -432,8 +479,10 @@ class _Connection:
                 raise Unavailable("The base backup was abandoned, because the store is too slow for the server's WAL.")
 
         try:
+            if progress.has_gap:  # Health checks look for it when the new backup appears.
+                await in_thread(lambda: note_gap(folder.store))
             body = await take_base_backup(self._request.server, folder, check)
-            self._bases = await in_thread(lambda: folder.bases(self._live.facts.timeline))
+            await self._read_bases()
         except MatriarchError as error:
             progress.base_failures += 1
             progress.base_failure = Failure.of(error)
@@ -441,6 +490,10 @@ class _Connection:
             progress.base_not_before = time.monotonic() + delay
             return
         progress.base_failures = 0
+        # The store does not show the backups that it has lost, so they are counted here too.
+        progress.bases_taken_at.append(time.monotonic())
+        if len(progress.bases_taken_at) == MAX_BASES_PER_HOUR:
+            progress.base_not_before = progress.bases_taken_at[0] + 3600
         if self._has_base:
             progress.base_failure = None
         message = f"Stored {body.file} ({size(body.stored_size)}) in {folder.store.address}."

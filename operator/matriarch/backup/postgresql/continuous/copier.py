@@ -16,7 +16,9 @@ from matriarch.backup.postgresql.continuous.folder import ArchiveEnd, ArchiveFol
 from matriarch.backup.postgresql.continuous.live_wal import LiveWal, open_live_wal
 from matriarch.backup.postgresql.continuous.window import CaughtUp
 from matriarch.backup.postgresql.wal_archive import segment
-from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.fault_records import record_fault, shows_damage
+from matriarch.backup.postgresql.wal_archive.listing import SegmentFault
+from matriarch.backup.postgresql.wal_archive.names import WalName, history_name
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.backup.postgresql.wal_archive.stored_segment import previous_page
 from matriarch.backup.postgresql.wal_archive.unreplayable import Unreplayable, find_unreplayable
@@ -51,6 +53,7 @@ class SegmentCopier:
         self.unsent: Segment | None = None
         self.blocked_by: Unreplayable | None = None  # in the last stored segment
         self._last_page = b""  # of that segment
+        self._has_history_of = 1  # The archive has this timeline's history file. The first timeline has none.
         self._switched_at = 0  # the end of the last uploaded segment that was closed by a switch
 
     async def continue_archive(self, end: ArchiveEnd) -> None:
@@ -66,8 +69,16 @@ class SegmentCopier:
     def _read_stored(self, name: WalName) -> bytes | None:
         try:
             return self._folder.wal.get(name)
-        except (Refused, Corrupt):  # The key was replaced, or the copy is damaged. Neither shows another history.
+        except (Refused, Corrupt) as error:  # A replaced key or a damaged copy does not show another history.
+            if shows_damage(error.reason) and name.kind == "segment":
+                record_fault(self._folder.store, name, SegmentFault.DAMAGED)
+                self.disconnect_before(name.end)
             return None
+
+    def disconnect_before(self, lsn: int) -> None:
+        """Note that no recovery gets from earlier WAL to `lsn`. The history file may have been lost too."""
+        self.connected_from = max(self.connected_from, lsn)
+        self._has_history_of = 1
 
     def skip_to(self, lsn: int) -> None:
         """Leave out the segments before `lsn`."""
@@ -101,6 +112,7 @@ class SegmentCopier:
                 raise Refused(f"The server removed {name} before it was archived.", reason=Reason.WAL_MISSING)
             self.unsent = Segment(name, data)
         unsent = self.unsent
+        await self._store_history(unsent.name.timeline)
         await in_thread(lambda: self._folder.publish(unsent.name, unsent.data))
         await self._scan(unsent)
         self.unsent = None
@@ -108,12 +120,25 @@ class SegmentCopier:
         if segment.finished_length(unsent.name, unsent.data) != SEGMENT_SIZE:
             self._switched_at = self.archived
 
+    async def _store_history(self, timeline: int) -> None:
+        """It directly precedes the timeline's first segment, because readers take either one alone for a gap."""
+        if timeline == self._has_history_of:
+            return
+        name = history_name(timeline)
+        if content := await self._live.read_history(timeline):
+            if not await in_thread(lambda: self._folder.wal.has(name)):
+                await in_thread(lambda: self._folder.publish(name, content))
+            elif await in_thread(lambda: self._read_stored(name)) not in (None, content):
+                message = f"{self._folder.store.address} has the {name} of another server."
+                raise Refused(message, reason=ArchiveReason.SPLIT_BRAIN)
+        self._has_history_of = timeline
+
     async def _scan(self, stored: Segment) -> None:
         """Look for a record that ends the recovery from the newest base backup."""
         start = stored.name.start
         record = await in_thread(lambda: find_unreplayable(start, stored.data, self._last_page))
         if record is not None:
-            bases = await in_thread(lambda: self._folder.bases(self._live.facts.timeline))
+            bases = await in_thread(lambda: self._folder.bases(self._live.facts))
             if self.continues(bases):
                 self.blocked_by = find_unreplayable(start, stored.data, self._last_page, since=bases[0].stop)
             else:  # A base backup that is being completed may have ended before the record.
@@ -130,18 +155,21 @@ class SegmentCopier:
         self.require_replayable()
         until = self._coverage.complete_until(self.archived)
         if until is not None and self.ends_between_records:
-            await in_thread(lambda: self._folder.record_complete(self._live.name_at(self.archived), until))
+            next_segment = self._live.name_at(self.archived)
+            await in_thread(lambda: self._folder.record_complete(next_segment, until, self.connected_from))
         return until
 
 
 async def _require_same_history(live: LiveWal, folder: ArchiveFolder, last: WalName, stored: bytes | None) -> None:
     """Raise Refused (SplitBrain) if the server's WAL does not continue the archive, as on a reverted machine.
 
+    A promoted standby continues it, if it had received all archived WAL.
     If the server has neither the last archived segment nor the next one, that is unknown. The archive then gets a gap,
     which no recovery crosses.
     """
-    if last.timeline != live.facts.timeline:
-        raise _diverged(folder, f"The server is on timeline {live.facts.timeline}, and not on {last.timeline}")
+    descends = any(switch.parent == last.timeline and switch.lsn >= last.end for switch in live.facts.history)
+    if last.timeline != live.facts.timeline and not descends:
+        raise _diverged(folder, f"The server's timeline {live.facts.timeline} does not continue {last}")
     flushed = (await live.sample()).flushed  # now, because another process may just have archived `last`
     if flushed < last.end:
         raise _diverged(folder, f"The server's WAL ends before {last}")

@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from matriarch.backup.continuous import require_decrypting_key, store_refusal
+from matriarch.backup.postgresql.continuous.live_wal import WalFacts
 from matriarch.backup.postgresql.continuous.requirements import SLOT_PREFIX
-from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
-from matriarch.backup.postgresql.wal_archive.listing import open_reader, read_listing
+from matriarch.backup.postgresql.wal_archive.idle_record import read_idle_record, write_idle_record
+from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, open_reader, read_listing
 from matriarch.backup.postgresql.wal_archive.names import WalName
 from matriarch.backup.postgresql.wal_archive.restorable import base_of
 from matriarch.common.cancellation import StopFlag
@@ -18,12 +19,14 @@ from matriarch.common.digests import short_digest
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.continuous_wal import MAX_BASES_PER_HOUR
-from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord
+from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, all_timeline_starts, connected_from, leads
 from matriarch.postgres.lsn import SEGMENT_SIZE
-from matriarch.postgres.timeline import WalPosition
-from matriarch.repository import ownership
+from matriarch.postgres.timeline import Switch, WalPosition
+from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.keys import Kek
+from matriarch.repository.failed_checks import read_failure
 from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
@@ -31,6 +34,7 @@ from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 
 _STORE_OUTAGE = 10.0  # Seconds that one call waits for the store. The archiver's own backoff then takes over.
+_MAX_GAPS = 100  # in the idle record
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +69,8 @@ class ArchiveFolder:
         self.store = open_store(spec, stop, outage=_STORE_OUTAGE)
         self.wal = open_reader(self.store, keys, system)
         self._is_full = False
+        self._manifests: dict[str, Manifest] = {}
+        self._record: IdleRecord | None = None
 
     def claim(self) -> str:
         """Claim the folder, and return the name of its replication slot. Raises Refused."""
@@ -76,21 +82,42 @@ class ArchiveFolder:
         address = "" if self.spec.local else self.store.address
         return SLOT_PREFIX + short_digest(f"{address} {self.store.get(ownership.OWNER)!r}", length=16)
 
-    def bases(self, timeline: int) -> list[BaseBackup]:
-        newest = [base_of(backup.manifest.body) for backup in good_bases(self.store, self.keys, MAX_BASES_PER_HOUR)]
-        return [base for base in newest if base.timeline == timeline]
+    def bases(self, server: WalFacts) -> list[BaseBackup]:
+        """Return the newest good base backups from which the server's timeline descends, newest first."""
+        manifests = [backup.manifest for backup in good_bases(self.store, self.keys, MAX_BASES_PER_HOUR)]
+        self._manifests = {manifest.body.id: manifest for manifest in manifests}
+        newest = [base_of(manifest.body) for manifest in manifests]
+        return [base for base in newest if base.timeline == server.timeline or leads(base, server.history)]
+
+    def is_still_good(self, base: BaseBackup) -> bool:
+        """Check a backup that `bases` has returned last, with fewer requests."""
+        manifest = self._manifests.get(base.id)
+        if manifest is None or self.store.size(manifest.key) is None:
+            return False
+        return catalog.is_complete(self.store, manifest) and read_failure(self.store, manifest) is None
 
     def find_end(self) -> ArchiveEnd | None:
         """Return None if the folder has no WAL. Usually, only the WAL after the newest base backup is listed."""
         listing = None
         for backup in good_bases(self.store, self.keys, 1):
-            base = base_of(backup.manifest.body)
-            listing = read_listing(self.store, WalPosition(base.timeline, base.stop - SEGMENT_SIZE))
+            listing = self.list_after(base_of(backup.manifest.body))
         if listing is None or listing.last_segment is None:
             listing = read_listing(self.store)
         if (last := listing.last_segment) is None:
             return None
-        return ArchiveEnd(last.name, listing.segments.ranges[-1].first * SEGMENT_SIZE)
+        # The copier scans the last segment itself, and then stores none after such a record.
+        listing.segments.unreplayable.discard((last.name.timeline, last.name.start // SEGMENT_SIZE))
+        return ArchiveEnd(last.name, self.connected_from(listing, last.name))
+
+    def list_after(self, base: BaseBackup) -> Listing:
+        return read_listing(self.store, WalPosition(base.timeline, base.stop - SEGMENT_SIZE))
+
+    def connected_from(self, listing: Listing, last: WalName) -> int:
+        """Return the LSN from which the listed WAL can be replayed up to the end of `last`."""
+        line: tuple[Switch, ...] = ()
+        if listing.segments.timelines - {last.timeline}:
+            line = histories(self.store, listing, self.keys, self.system)[0].get(last.timeline, ())
+        return connected_from(listing.segments, all_timeline_starts(last.timeline, line), last.end)
 
     def publish(self, name: WalName, data: bytes) -> None:
         """Raises Refused (SplitBrain) if the folder has other WAL under this name."""
@@ -109,6 +136,17 @@ class ArchiveFolder:
                 return shutil.disk_usage(self.spec.local.path).free
         return None
 
-    def record_complete(self, next_segment: WalName, until: datetime) -> None:
-        """Store that the segments before `next_segment` have every commit up to `until`."""
-        write_idle_record(self.wal, IdleRecord(next_segment.text, until))
+    def record_complete(self, next_segment: WalName, until: datetime, connected_from: int) -> None:
+        """Store that the segments before `next_segment` have every commit up to `until`.
+
+        The previous record is carried over if its segment was lost, so that the times before that gap stay restorable.
+        """
+        previous = self._record or read_idle_record(self.wal)
+        before_gaps = previous.before_gaps if previous else ()
+        if previous is not None:
+            name = WalName(previous.segment, "segment")
+            if name.start < connected_from and not self.wal.has(name):
+                before_gaps = (*before_gaps, IdleRecord(previous.segment, previous.until))[-_MAX_GAPS:]
+        record = IdleRecord(next_segment.text, until, before_gaps)
+        write_idle_record(self.wal, record)
+        self._record = record

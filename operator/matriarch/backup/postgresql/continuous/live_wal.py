@@ -12,7 +12,7 @@ import os
 import socket
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import asyncpg
 from asyncpg.prepared_stmt import PreparedStatement
@@ -23,15 +23,17 @@ from matriarch.backup.postgresql.basebackup.postmaster import Postmaster
 from matriarch.backup.postgresql.basebackup.slot import timeouts_sql
 from matriarch.backup.postgresql.continuous.requirements import require_archivable, side_effects
 from matriarch.backup.postgresql.wal_archive import damage, segment
-from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.names import WalName, history_name
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.continuous_wal import WalSample
+from matriarch.decide.restore.recovery_window import all_timeline_starts, timeline_at
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_name
 from matriarch.postgres.session_settings import set_sql
 from matriarch.postgres.sql import literal
+from matriarch.postgres.timeline import Switch, parse_history
 from matriarch.sql.server import Server, Session, read_server_facts
 from matriarch.sql.sessions import DRIVER_ERRORS
 
@@ -61,6 +63,7 @@ SELECT application_name FROM pg_catalog.pg_replication_slots JOIN pg_catalog.pg_
 class WalFacts:
     system: int
     timeline: int
+    history: tuple[Switch, ...]  # of a server that was promoted or recovered
     max_wal_size: int  # bytes
     warnings: tuple[str, ...]
 
@@ -78,7 +81,12 @@ class LiveWal:
         self.facts = facts
 
     def name_at(self, lsn: int) -> WalName:
-        return WalName(segment_name(self.facts.timeline, lsn), "segment")
+        """Return the segment that a recovery reads for this LSN, which may be of an earlier timeline."""
+        begins = all_timeline_starts(self.facts.timeline, self.facts.history)
+        return WalName(segment_name(timeline_at(begins, lsn // SEGMENT_SIZE), lsn), "segment")
+
+    async def read_history(self, timeline: int) -> bytes | None:
+        return await self.read_beginning(history_name(timeline), segment.TEXT_LIMIT)
 
     async def sample(self) -> WalSample:
         async with self._turn:
@@ -170,7 +178,10 @@ async def open_live_wal(server: Server, stop: StopFlag) -> AsyncIterator[LiveWal
                 facts = await _read_facts(session)
                 await session.execute(set_sql({"application_name": _process_name()}))
                 sample = await session.prepare(_SAMPLE)
-            yield LiveWal(session, sample, files, facts)
+            live = LiveWal(session, sample, files, facts)
+            if facts.timeline > 1 and (text := await live.read_history(facts.timeline)):
+                live.facts = replace(facts, history=parse_history(facts.timeline, text.decode(errors="replace")))
+            yield live
     except DRIVER_ERRORS as error:
         # asyncpg describes a closed connection in terms of its own methods.
         cause = "the connection was closed" if isinstance(error, asyncpg.InterfaceError) else safe_error_text(error)
@@ -185,6 +196,7 @@ async def _read_facts(session: Session) -> WalFacts:
     return WalFacts(
         system=int(server.system_identifier),
         timeline=int(current[:8], 16),
+        history=(),
         max_wal_size=max_wal_size,
         warnings=tuple(await side_effects(session)),
     )

@@ -5,25 +5,25 @@ All calls block. `keys` must be empty for an unencrypted archive.
 
 from __future__ import annotations
 
-import contextlib
-from dataclasses import dataclass
-from datetime import datetime
-from functools import partial
+from collections.abc import Container
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
 
-from matriarch.backup.continuous import StreamEnd
+from matriarch.backup.continuous import BASE_SCHEDULE, StreamEnd
 from matriarch.backup.postgresql.continuous.folder import good_bases
+from matriarch.backup.postgresql.wal_archive.fault_records import has_gap_notice
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
-from matriarch.backup.postgresql.wal_archive.listing import read_listing, read_segment
+from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, read_listing
 from matriarch.backup.postgresql.wal_archive.names import WalName
-from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of
-from matriarch.backup.postgresql.wal_archive.stored_segment import last_replayable_commit
+from matriarch.backup.postgresql.wal_archive.restorable import LastCommits, base_of, end_of, idle_until, restorable
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.decide.restore.pitr import Target
-from matriarch.decide.restore.recovery_window import reach
+from matriarch.decide.restore.recovery_window import IdleRecord, RecoveryRange, newest_timeline, reach
 from matriarch.jobs.spec import WalPoint
-from matriarch.postgres.lsn import format_lsn
+from matriarch.postgres.lsn import format_lsn, segment_name
+from matriarch.postgres.timeline import Switch, history_file
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.names import parse_timestamp
+from matriarch.repository.names import parse_timestamp, timestamp
 from matriarch.repository.stores.base import Store
 
 
@@ -61,7 +61,8 @@ def stream_end(store: Store, keys: tuple[Kek, ...]) -> StreamEnd | None:
     """Return a time up to which a recovery gets every commit, or None without WAL or a good base backup.
 
     The time of an upload proves nothing, because a backlog arrives long after it was written. Only the WAL after the
-    newest base backup is listed. Raises MatriarchError.
+    newest base backup is listed. With a fault, the time is the last before it, and is either a valid recovery target or
+    the start of that backup. Raises MatriarchError.
     """
     if not has_archive(store) or not (bases := good_bases(store, keys, 1)):
         return None
@@ -70,17 +71,66 @@ def stream_end(store: Store, keys: tuple[Kek, ...]) -> StreamEnd | None:
     system = int(body.origin.system_identifier)
     record = find_idle_record(store, keys, system)  # first, so that the listing has all WAL before it
     listing = read_listing(store, end_of(body))
-    connected = reach(base, base.timeline, (), listing.segments)
+    lines, _ = histories(store, listing, keys, system)
+    timeline, line = newest_timeline(base, lines)
+    connected = reach(base, timeline, line, listing.segments)
+    fault = connected.gap or _hidden_gap(connected, listing, lines, record)
 
     times = [parse_timestamp(body.started)]
+    if record is not None and not connected.is_blocked and _is_reached(record, connected, line):
+        times.append(record.until)
+    if (until := idle_until(connected, record)) is not None:
+        times.append(until)
+    else:
+        try:
+            commit = LastCommits(store, listing, keys, system).of(replace(connected, gap=fault))
+        except (Refused, Corrupt) as error:
+            return StreamEnd(times[0], fault or str(error))
+        times += filter(None, [commit])
+    return StreamEnd(max(times), fault)
+
+
+def _is_reached(record: IdleRecord, connected: RecoveryRange, line: tuple[Switch, ...]) -> bool:
+    """Return whether the range has all WAL before the record's segment."""
+    next_segment = WalName(record.segment, "segment")
+    ancestors = [switch.parent for switch in line if switch.lsn >= next_segment.start]
+    return next_segment.timeline in (connected.timeline, *ancestors) and next_segment.start <= connected.last
+
+
+def _hidden_gap(connected: RecoveryRange, listing: Listing, readable: Container[int], record: IdleRecord | None) -> str:
+    """Describe a loss that no later segment of the range's timeline reveals."""
+    for timeline in sorted(listing.segments.timelines):
+        if timeline > connected.timeline and timeline not in readable:
+            return f"{history_file(timeline)} is missing or damaged."
     if record is not None:
         next_segment = WalName(record.segment, "segment")
-        if next_segment.timeline == base.timeline and next_segment.start <= connected.last:
-            times.append(record.until)
-    is_recorded = record is not None and record.continues(base.timeline, connected.last)
-    if connected.last_segment is not None and not is_recorded:
-        with contextlib.suppress(Refused, Corrupt):  # `verify` reports a segment that cannot be read.
-            read = partial(read_segment, store, listing, keys, system)
-            if (commit := last_replayable_commit(read, listing.segment(*connected.last_segment).name)) is not None:
-                times.append(commit)
-    return StreamEnd(max(times), connected.gap)
+        if next_segment.timeline == connected.timeline and next_segment.start > connected.last:
+            return f"{segment_name(connected.timeline, connected.last)} is missing."
+    return ""
+
+
+def earlier_gap(store: Store, keys: tuple[Kek, ...], days: int) -> str:
+    """Describe the newest gap that a base backup has closed in the last `days`, or return "". Raises MatriarchError.
+
+    This takes one request, unless a gap was noticed in that period.
+    """
+    since = store.now() - timedelta(days=days)
+    if not has_gap_notice(store, since):
+        return ""
+    contents = restorable(store, keys)
+    # A physical backup that was taken by hand may be older than the archive.
+    bases = {backup.id: backup for backup in contents.backups if backup.manifest.body.schedule == BASE_SCHEDULE}
+    causes = {}  # by the time after which a base backup is of no use
+    for span in contents.recovery.reaches:
+        if (base := bases.get(span.backup)) is None:
+            continue
+        if not base.is_good:
+            causes[span.first_time] = f"the base backup {base.id} is damaged."
+        elif span.gap:
+            causes[span.last_time] = span.gap
+    for lost in sorted(causes, reverse=True):
+        resumed = next((first for first, last in contents.windows if last > lost), None)
+        if resumed is not None and resumed > max(lost, since):
+            period = f"between {timestamp(lost)} and {timestamp(resumed)}"
+            return f"Times {period} cannot be restored: in {store.address}, {causes[lost]} Later times can."
+    return ""

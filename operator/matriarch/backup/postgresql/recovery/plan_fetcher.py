@@ -13,8 +13,11 @@ from pathlib import Path
 from matriarch.backup.postgresql.drill.server import TemporaryServer
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.recovery.source import RecoverySource
+from matriarch.backup.postgresql.wal_archive.fault_records import record_fault, shows_damage
 from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.backup.postgresql.wal_archive.guarded_fetcher import GuardedFetcher
+from matriarch.backup.postgresql.wal_archive.listing import SegmentFault
+from matriarch.backup.postgresql.wal_archive.names import parse
 from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes, shell_command
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.common.cancellation import in_thread
@@ -47,13 +50,13 @@ class PlanFetcher(GuardedFetcher):
             pg_wal=place.data / "pg_wal",
         )
         self.failures: list[FetchResult] = []
-        self._tracker = source.tracker
+        self._source = source
         self._server = place
 
     async def fetch(self, text: str) -> FetchResult:
         await self._await_restartpoint()
         result = await super().fetch(text)
-        tracker = self._tracker
+        tracker = self._source.tracker
         if result.word == "no":
             self.failures.append(replace(result, file=text))
         elif self._server.account is not None:
@@ -61,6 +64,15 @@ class PlanFetcher(GuardedFetcher):
         if result.word == "ok" and "." not in text and tracker.bytes_total:
             tracker.count(min(SEGMENT_SIZE, tracker.bytes_total - tracker.bytes_done))  # The total is an estimate.
         return result
+
+    async def record_faults(self) -> None:
+        """Record the segments that the replay found to be damaged, or to have a record that cannot be replayed."""
+        damaged = {parse(failure.file) for failure in self.failures if shows_damage(failure.reason)}
+        faults = dict.fromkeys(filter(None, damaged), SegmentFault.DAMAGED)
+        if self.limit is not None:
+            faults[self.limit.segment] = SegmentFault.UNREPLAYABLE
+        for name, fault in faults.items():
+            await in_thread(partial(record_fault, await in_thread(self._source.open), name, fault))
 
     def explain(self, message: str) -> None:
         """The replay raises the error itself."""

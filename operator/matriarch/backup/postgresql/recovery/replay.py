@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -95,9 +95,16 @@ async def replay(source: RecoverySource, plan: RecoveryPlan, server: TemporarySe
         wal = await in_thread(lambda: source.open_wal(int(plan.opened.body.origin.system_identifier)))
         refined = await in_thread(lambda: refine_time_target(plan, wal, source.stop))
         _set_target(server, plan, refined.target)
+        if refined.is_last_commit:  # The WAL may end with that commit, which an LSN target accepts.
+            plan = replace(plan, target=refined.target)
     fetcher = PlanFetcher(source, plan, server, ahead=_PREFETCH_SEGMENTS)
-    async with fetcher.serving():
-        has_reached_target = await _run(server, fetcher)
+    try:
+        async with fetcher.serving():
+            has_reached_target = await _run(server, fetcher)
+    except (Corrupt, Refused):
+        await fetcher.record_faults()
+        raise
+    await fetcher.record_faults()
     last_commit = _last_commit(server.log_lines.copy())
     if not has_reached_target:
         if fetcher.limit is not None and plan.target.kind != "immediate":

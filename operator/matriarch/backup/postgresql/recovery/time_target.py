@@ -38,6 +38,8 @@ class AfterLastCommit:
     """The first record that drops a database or cannot be replayed, if one precedes the next end of a transaction."""
     has_later_commit: bool
     """Also true if WAL that cannot be replayed follows a commit at the very time, so that no commit is missing."""
+    after_exact_commit: int | None = None
+    """If the WAL's last transaction ended at the very time, an LSN between that record and the next."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +47,8 @@ class RefinedTarget:
     target: Target
     is_end_of_wal: bool = False
     """PostgreSQL will find no commit at which to stop, but the archive is known to be complete up to the time."""
+    is_last_commit: bool = False
+    """The time is that of the last commit in the available WAL, as it is stated before a gap."""
 
 
 def refine_time_target(plan: RecoveryPlan, wal: WalRepository, stop: StopFlag) -> RefinedTarget:
@@ -54,6 +58,8 @@ def refine_time_target(plan: RecoveryPlan, wal: WalRepository, stop: StopFlag) -
     first = segments.last_begun_by(time)
     records = read_records(first * SEGMENT_SIZE, segments.starting_at(first))
     after = after_last_commit(records, time, since=base_of(plan.opened.body).stop)
+    if plan.whole is None and after.after_exact_commit is not None and segments.has_read_last:
+        return RefinedTarget(Target("lsn", format_lsn(after.after_exact_commit)), is_last_commit=True)
     if not after.has_later_commit and plan.whole is None:
         return RefinedTarget(plan.target)  # Commits may be missing, so the recovery must fail.
     if after.stop_lsn is not None:
@@ -65,12 +71,14 @@ def after_last_commit(records: Iterable[Record], time: datetime, *, since: int) 
     """A recovery cannot stop before the LSN `since`."""
     stop_lsn = None
     last_end = None
+    after_exact_commit = None
     for record in records:
         if record.ends_transaction:
             last_end = transaction_time(record.data)
             if last_end > time:
                 return AfterLastCommit(stop_lsn, has_later_commit=True)
             stop_lsn = None
+            after_exact_commit = record.lsn + 1 if last_end == time and record.lsn >= since else None
         elif record.lsn < since:
             continue
         elif as_unreplayable(record):
@@ -79,7 +87,7 @@ def after_last_commit(records: Iterable[Record], time: datetime, *, since: int) 
                 return AfterLastCommit(stop_lsn, has_later_commit=True)
         elif stop_lsn is None and _may_drop_database(record):
             stop_lsn = record.lsn
-    return AfterLastCommit(stop_lsn, has_later_commit=False)
+    return AfterLastCommit(stop_lsn, has_later_commit=False, after_exact_commit=after_exact_commit)
 
 
 def _may_drop_database(record: Record) -> bool:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from itertools import chain, islice
 
-from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing, read_listing
+from matriarch.backup.postgresql.wal_archive.listing import GAP_NOTICE, ArchivedFile, Listing, read_listing
 from matriarch.decide.backup.wal_retention import (
     Archive,
     ExpiryAction,
@@ -130,12 +130,14 @@ def delete_orphaned_wal(store: Store, *, dry_run: bool) -> int:
     """Delete the WAL of a finished generation once no base backup is left to replay it onto. Return the file count."""
     if any(manifest.body.physical is not None for manifest in ManifestIndex(store).walk()):
         return 0
-    archive = plan_expiry(store, (), None).archive
+    snapshot = plan_expiry(store, (), None)
+    archive = snapshot.archive
     if archive.backups or archive.running or archive.broken:
         return 0
     keys = [file.key for file in islice(archive.files, MAX_DELETIONS)]
     if not dry_run:
-        delete_all(store, keys)
+        notices = [GAP_NOTICE] if store.size(GAP_NOTICE) is not None else []
+        delete_all(store, [*notices, *snapshot.listing.fault_records, *keys])
     return len(keys)
 
 
@@ -168,4 +170,6 @@ def apply_expiry(store: Store, snapshot: ArchiveSnapshot) -> ExpiryAction:
         action = replace(action, files=action.files[:MAX_DELETIONS])
         delete_all(store, (file.key for file in action.files if file.end is not None))
         delete_all(store, (file.key for file in action.files if file.end is None))  # A history outlives its WAL.
+        deleted = {file.name for file in action.files}
+        delete_all(store, (key for key, name in snapshot.listing.fault_records.items() if name.text in deleted))
     return action

@@ -32,6 +32,7 @@ class ReplayLimit:
     """A record that cannot be replayed, and the times at which the transactions around it ended, if they are known."""
 
     record: Unreplayable
+    segment: WalName  # in which the record ends
     previous_end: datetime | None
     next_end: datetime | None
 
@@ -101,10 +102,10 @@ def _limit_at(record: Unreplayable, name: WalName, data: bytes) -> ReplayLimit:
     previous_end = None
     for each in read_records(name.start, [data]):
         if each.ends_transaction and each.lsn > record.lsn:
-            return ReplayLimit(record, previous_end, transaction_time(each.data))
+            return ReplayLimit(record, name, previous_end, transaction_time(each.data))
         if each.ends_transaction:
             previous_end = transaction_time(each.data)
-    return ReplayLimit(record, previous_end, None)
+    return ReplayLimit(record, name, previous_end, None)
 
 
 def _previous_pages(pg_wal: Path, name: WalName) -> list[bytes]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from datetime import UTC, datetime
+from typing import Any
 
 from matriarch.backup.postgresql.wal_archive.listing import open_reader
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName
@@ -32,15 +33,25 @@ IDLE_RECORD = _IdleRecordName("wal.json", "record")
 
 
 def write_idle_record(repository: WalRepository, record: IdleRecord) -> None:
-    content = {"segment": record.segment, "until": record.until.isoformat()}
-    repository.put(IDLE_RECORD, json.dumps(content).encode(), overwrite=True)
+    repository.put(IDLE_RECORD, json.dumps(_encode(record)).encode(), overwrite=True)
+
+
+def _encode(record: IdleRecord) -> dict[str, Any]:
+    content: dict[str, Any] = {"segment": record.segment, "until": record.until.isoformat()}
+    if record.before_gaps:
+        content["before_gaps"] = [_encode(earlier) for earlier in record.before_gaps]
+    return content
+
+
+def _decode(content: dict[str, Any]) -> IdleRecord:
+    until = datetime.fromisoformat(content["until"]).astimezone(UTC)
+    return IdleRecord(content["segment"], until, tuple(map(_decode, content.get("before_gaps", ()))))
 
 
 def read_idle_record(repository: WalRepository) -> IdleRecord | None:
     """Return None if the record is missing or unreadable, which only shortens the recovery window."""
     try:
-        content = json.loads(repository.get(IDLE_RECORD) or b"")
-        return IdleRecord(content["segment"], datetime.fromisoformat(content["until"]).astimezone(UTC))
+        return _decode(json.loads(repository.get(IDLE_RECORD) or b""))
     except (Refused, Corrupt, ValueError, KeyError, TypeError):
         return None
 

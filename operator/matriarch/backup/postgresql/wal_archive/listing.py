@@ -9,6 +9,7 @@ from array import array
 from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from datetime import datetime
+from enum import StrEnum
 from itertools import takewhile
 
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
@@ -25,6 +26,22 @@ from matriarch.repository.stores.base import Entry, Store
 
 _SEGMENT_KEY = re.compile(r"wal/(?!0{8})([0-9A-F]{8})/\1([0-9A-F]{8})0{6}([0-9A-F]{2})\.zst(\.enc)?")
 _MAX_SIZE = (1 << 32) - 1
+GAP_NOTICE = "wal/gap.json"
+
+
+class SegmentFault(StrEnum):
+    """Why no recovery gets past a stored segment. See `fault_records.py`."""
+
+    DAMAGED = "damaged"
+    UNREPLAYABLE = "unreplayable"
+    """The commits before the record that cannot be replayed can still be restored."""
+
+    def key(self, name: WalName) -> str:
+        """Return the key of the record, which a store lists directly after the segment."""
+        return f"wal/{name.text[:8]}/{name}_{self}"
+
+
+_FAULT_KEY = re.compile(rf"wal/([0-9A-F]{{8}})/(\1[0-9A-F]{{16}})_({'|'.join(SegmentFault)})")
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +63,8 @@ class Listing:
         """Histories, partial segments, backup labels, and the second form of a segment that is stored in both."""
         self.strange: list[str] = []
         """Unrecognized keys under wal/. They are reported but never deleted."""
+        self.fault_records: dict[str, WalName] = {}
+        """The key of each record of a fault, with its segment. The record may be outdated."""
         self._sizes = array("I")
         self._encrypted = bytearray()
 
@@ -56,8 +75,20 @@ class Listing:
             self._encrypted.append(bool(match[4]))
         elif (name := name_in_key(entry.key)) is not None:
             self.others.append(ArchivedFile(name, entry.key, entry.size, entry.modified))
-        else:
+        elif (fault := _FAULT_KEY.fullmatch(entry.key)) and (name := parse(fault[2])) is not None:
+            self._add_fault(entry, name, SegmentFault(fault[3]))
+        elif entry.key != GAP_NOTICE:
             self.strange.append(entry.key)
+
+    def _add_fault(self, record: Entry, name: WalName, fault: SegmentFault) -> None:
+        self.fault_records[record.key] = name
+        segment = (name.timeline, name.start // SEGMENT_SIZE)
+        if segment not in self.segments:
+            return
+        if fault is SegmentFault.UNREPLAYABLE:
+            self.segments.unreplayable.add(segment)
+        elif record.modified > self.segments[segment]:  # Otherwise the segment has been replaced since.
+            self.segments.damaged.add(segment)
 
     @property
     def count(self) -> int:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name, segment_start
+from matriarch.postgres.timeline import history_file
 
 Kind = Literal["segment", "partial", "label", "history", "record"]  # point_records.py has the last
 
@@ -76,6 +77,10 @@ def parse(text: str) -> WalName | None:
     if kind != "history" and int(text[16:24], 16) >= _SEGMENTS_PER_ID:
         return None
     return WalName(text, kind)
+
+
+def history_name(timeline: int) -> WalName:
+    return WalName(history_file(timeline), "history")
 
 
 def following(name: WalName, count: int) -> tuple[WalName, ...]:

@@ -1,7 +1,7 @@
 """Gather what a store's physical backups and WAL archive can restore, for decide.restore.recovery_window.
 
 Only the history files of the archive and the last segment of each range are read. A segment counts as present if it is
-listed, unless the caller has read it and found it damaged.
+listed, unless it is recorded as damaged, or the caller has read it and found it so.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Archive, CoveringPosition, Route, Target, route
 from matriarch.decide.restore.recovery_window import (
     BaseBackup,
+    IdleRecord,
     RecoveryRange,
     RecoveryWindow,
     merge_periods,
@@ -45,6 +46,8 @@ from matriarch.repository.inventory import (
 from matriarch.repository.manifest_body import Body
 from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
 from matriarch.repository.stores.base import Store
+
+_MAX_SEARCHED = 64  # segments before a gap, for a commit; a bulk load fills many without one
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +136,7 @@ def read_archive(
         # One corrupt digit in the owner marker makes every history look foreign, so consult the backups too.
         lines, unread = histories(store, listing, keys, _system_of_backups(store))
     cause = {t: Verdict(Readiness.STALLED, e.reason, _unread(t, e)) for t, e in (unread or {}).items()}
+    listing.segments.unreplayable.clear()  # The replay stops there by itself, and names the last target before it.
     return Archive(histories=lines, segments=listing.segments, unread=cause, idle=idle)
 
 
@@ -211,18 +215,48 @@ def _end_at_commits(
     The upload is later than that commit by as long as the store was unavailable.
     """
     idle = find_idle_record(store, keys, system)
-    read = partial(read_segment, store, listing, keys, system)
-
-    @cache
-    def commit_time(segment: tuple[int, int] | None) -> datetime | None:
-        with contextlib.suppress(MatriarchError):  # `verify` reports a segment that cannot be read.
-            if segment is not None:
-                return last_replayable_commit(read, listing.segment(*segment).name)
-        return None
+    commits = LastCommits(store, listing, keys, system)
 
     def end_time(reach: RecoveryRange) -> datetime:
-        if idle is not None and idle.continues(reach.timeline, reach.last):
-            return idle.until
-        return commit_time(reach.last_segment) or reach.last_time
+        if (until := idle_until(reach, idle)) is not None:
+            return until
+        try:
+            commit = commits.of(reach)
+        except MatriarchError:  # `verify` reports a segment that cannot be read.
+            return reach.last_time
+        is_fully_searched = reach.gap and reach.last - reach.first <= _MAX_SEARCHED * SEGMENT_SIZE
+        if commit is None and is_fully_searched:
+            return reach.first_time
+        return commit or reach.last_time
 
     return tuple(replace(r, last_time=max(r.first_time, end_time(r))) for r in ranges)
+
+
+def idle_until(reach: RecoveryRange, idle: IdleRecord | None) -> datetime | None:
+    """Return the time up to which the idle record shows that the range has every commit."""
+    if idle is None or reach.is_blocked:
+        return None
+    record = idle.ending_at(reach.timeline, reach.last)
+    return record.until if record else None
+
+
+class LastCommits:
+    """Finds the last commit of ranges, and reads each segment once."""
+
+    def __init__(self, store: Store, listing: Listing, keys: tuple[Kek, ...], system: int) -> None:
+        self._listing = listing
+        self._in_segment = cache(partial(last_replayable_commit, partial(read_segment, store, listing, keys, system)))
+
+    def of(self, reach: RecoveryRange) -> datetime | None:
+        """Return None if the last segments have none. Raises MatriarchError if one cannot be read."""
+        if reach.last_segment is None:
+            return None
+        stored = self._listing.segments
+        timeline, last = reach.last_segment
+        # Without a gap, the next commit or idle record soon ends the range.
+        first = max(reach.first // SEGMENT_SIZE, last - _MAX_SEARCHED + 1) if reach.gap else last
+        for number in range(last, first - 1, -1):
+            timelines = [t for t in stored.timelines if t <= timeline and (t, number) in stored]
+            if (commit := self._in_segment(self._listing.segment(max(timelines), number).name)) is not None:
+                return commit
+        return None

@@ -14,9 +14,10 @@ import zstandard
 
 from matriarch.backup.postgresql.verify import UNOPENED, describe_unreadable
 from matriarch.backup.postgresql.wal_archive import objects, segment
+from matriarch.backup.postgresql.wal_archive.fault_records import clear_damage, record_fault, shows_damage
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
-from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing
-from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED
+from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, Listing, SegmentFault, name_in_key
+from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, WalName
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
@@ -56,21 +57,30 @@ def verify_files(
 ) -> ArchiveVerification:
     """Verify that the files are intact WAL of the database system `system`.
 
+    The store gets a record of each damaged segment, and loses those of intact ones.
     Raises Unavailable if the store is unreachable, because that is no evidence of damage to a file.
     """
     segments = len(listing.segments) + sum(file.name.holds_wal for file in listing.others)
     tracker.step("Reading WAL", bytes_total=segments * SEGMENT_SIZE)
-    reader = _Reader(store, keys, system, tracker, allow_unencrypted=allow_unencrypted)
+    reader = _Reader(store, listing, keys, system, tracker, allow_unencrypted=allow_unencrypted)
     for _ in map_ahead(reader.read, listing.files, WORKERS):
         stop.check()
-    return reader.result(listing.count)
+    clear_damage(store, listing, reader.intact_again)
+    return reader.conclude(listing.count)
 
 
 class _Reader:
     """A verifier that several threads share. Every update of its collections is a single atomic operation."""
 
     def __init__(
-        self, store: Store, keys: tuple[Kek, ...], system: int, tracker: ProgressTracker, *, allow_unencrypted: bool
+        self,
+        store: Store,
+        listing: Listing,
+        keys: tuple[Kek, ...],
+        system: int,
+        tracker: ProgressTracker,
+        *,
+        allow_unencrypted: bool,
     ) -> None:
         self._store = store
         self._keys = keys
@@ -83,6 +93,8 @@ class _Reader:
         self._unopened: dict[str, tuple[str, str]] = {}  # The reason, and the ID of the data key.
         self._vanished: list[str] = []
         self._unproven: list[str] = []
+        self._recorded = set(listing.fault_records.values())
+        self.intact_again: list[WalName] = []
 
     def read(self, stored: ArchivedFile, *, again: bool = True) -> None:
         try:
@@ -95,6 +107,8 @@ class _Reader:
                 self._vanished.append(stored.key)
             else:
                 self._damaged[stored.key] = str(error)
+                if shows_damage(error.reason):
+                    record_fault(self._store, stored.name, SegmentFault.DAMAGED)
         except Unavailable as error:
             fault = describe_unreadable(self._store, error)
             if again:  # The store may have been briefly unavailable.
@@ -102,9 +116,11 @@ class _Reader:
             else:
                 self._damaged[stored.key] = fault
 
-    def result(self, listed: int) -> ArchiveVerification:
+    def conclude(self, listed: int) -> ArchiveVerification:
         # Files with the same data key have the same slot. If others could be opened, this file's slot was altered.
         altered = {key for key, (_, dek) in self._unopened.items() if dek in self._opened}
+        for name in filter(None, map(name_in_key, altered)):
+            record_fault(self._store, name, SegmentFault.DAMAGED)
         damaged = self._damaged | dict.fromkeys(altered, "Its key slot was altered.")
         unopened = {key: reason for key, (reason, _) in self._unopened.items() if key not in altered}
         return ArchiveVerification(listed - len(self._vanished), damaged, unopened, len(self._unproven))
@@ -144,3 +160,5 @@ class _Reader:
     def _check(self, stored: ArchivedFile, data: bytes) -> None:
         segment.check(stored.name, data, self._system)
         self._tracker.add(len(data))
+        if stored.name in self._recorded:
+            self.intact_again.append(stored.name)
