@@ -1,7 +1,8 @@
 """Decide which of the SQLite files in a store are one database. Pure.
 
-A manifest names only a path, and a database gets another one when its folder is moved or its machine is replaced. A
-path continues an earlier one if that is vacant, has similar tables, and got no backup afterwards.
+A database gets another path when its folder is moved or its machine is replaced. Its identity cannot settle that:
+older backups and a new machine have none, and a copy of the folder has the same. A path continues an earlier one if
+that is vacant, has similar tables, and got no backup afterwards.
 """
 
 from __future__ import annotations
