@@ -231,3 +231,14 @@ def test_the_record_changes_no_data_and_stays_out_of_git(machines):
     subprocess.run(["git", "init", "--quiet"], cwd=FILE.parent, check=True)
     status = subprocess.run(["git", "status", "--porcelain"], cwd=FILE.parent, check=True, capture_output=True)
     assert status.stdout == b"?? shop.db\n"
+
+
+def test_an_earlier_backup_restored_on_another_machine_does_not_become_the_newest(machines):
+    machines.create("production")
+    earlier = back_up()
+    newest = back_up()
+
+    machines.enter("staging")
+    assert restored_owner("--backup", earlier) == "production"
+
+    assert stored_ids() == [newest, earlier]

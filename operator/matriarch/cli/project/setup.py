@@ -21,7 +21,7 @@ from matriarch.cli.options import StoreOptions
 from matriarch.cli.project import files, home_plan
 from matriarch.cli.project.candidates import Candidate
 from matriarch.cli.project.choice import choose_database, refuse_if_in_volume, require_published_port
-from matriarch.cli.project.earlier_backups import EarlierBackups, describe_next_steps, read_earlier_backups
+from matriarch.cli.project.earlier_backups import describe_next_steps
 from matriarch.cli.project.possible_loss import CONTINUOUS, check_separate_login, describe_loss, offer_continuous
 from matriarch.cli.standalone.backups.create import back_up
 from matriarch.cli.standalone.backups.report_backup import reporting
@@ -32,6 +32,7 @@ from matriarch.common.database_url import is_sqlite_url, sqlite_path, unwrap_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.local.listing import newest_backup
+from matriarch.local.ownership.earlier_backups import EarlierBackups, read_earlier_backups
 from matriarch.local.ownership.folder import current_folder
 from matriarch.local.ownership.stale_database import record_other_databases
 from matriarch.local.stores import create_directory
@@ -80,7 +81,8 @@ def set_up(url: str | None, source: str | None, store: str | None, *, yes: bool)
         _plan_migrations(project, candidate, additions)
         project = _plan_home(project, database, store, additions)
         specs = _plan_stores(project, store, additions)
-        occupied = read_earlier_backups(specs, database, _existing_keys(project), must_respond=project.is_initialized)
+        search = read_earlier_backups(specs, database, _existing_keys(project), must_respond=project.is_initialized)
+        occupied = terminal.run(search, line=lambda: "Looking for earlier backups")
         earlier = [backups for backups in occupied if not backups.is_shared]
         key = _plan_key(project, earlier, additions)
         is_present = _check_database(database.url, has_backups=bool(earlier))

@@ -224,8 +224,12 @@ async def has_own_backups(spec: StoreSpec, open_folder: OpenStore, url: str) -> 
     writer = await identify(url)
 
     def search() -> bool:
-        folder = find_own_folder(spec, open_folder, writer)
-        return folder is not None and _has_backups_of(open_folder(folder), writer, catalog.every_backup)
+        if (folder := find_own_folder(spec, open_folder, writer)) is None:
+            return False
+        store = open_folder(folder)
+        if writer.file is None:
+            return any(store.list("manifests"))
+        return any(sqlite_identity.own_recent_backups(store, writer.file))
 
     return await in_thread(search)
 
