@@ -134,14 +134,16 @@ def test_a_project_without_a_database_name_expires_only_its_own_backups(new_serv
             earlier.setattr(completion, "write", lambda *parts, **more: write(*parts, **more | {"of_server": None}))
         projects.create("blog")
         projects.create("shop")
-        of_shop = json_output("backup")["id"]
+        run("backup")
+        run("backup")  # Retention always keeps the newest backup of each database.
+        of_shop = stored_ids()
         projects.enter("")
         run("backup")
     run("backup", "--database", "blog")
     of_one_database = json_output("backup", "--database", "blog")["id"]
     newest = json_output("backup")["id"]
     run("expire", "--keep-count", "1")
-    assert stored_ids() == [newest, of_one_database, of_shop]
+    assert stored_ids() == [newest, of_one_database, *of_shop]
 
 
 def test_both_projects_recover_on_a_new_machine(projects, request, tmp_path):

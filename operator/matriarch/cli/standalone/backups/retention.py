@@ -90,7 +90,7 @@ def _expire(access: StoreAccess, options: ExpireOptions, rules: Retention, repla
         other_generations=[other for other in generations if other.address != store.address],
         replaced_rules=replaced,
     )
-    if subject := access.project_subject:
+    if (subject := access.project_subject) is not None:
         select = select_expirable if options.store is None else select_in_named_store
         request = replace(request, select_own=partial(select, subject, access.keys))
     access.tracker.step("Reading manifests")
