@@ -33,12 +33,13 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.emptied import require_not_emptied
 from matriarch.repository.folders import folders_of_name, summarize
-from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
 from matriarch.repository.manifest_reader import open_trusted, require_engine
 from matriarch.repository.names import parse_timestamp, timestamp
 from matriarch.repository.ownership import OWNER
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import ObjectExists, Store
 from matriarch.repository.stores.factory import open_store
 

@@ -13,13 +13,10 @@ from matriarch.decide.backup.failed_checks import Depth, FailedCheck
 from matriarch.repository import manifest_reader
 from matriarch.repository.catalog import Catalog, read_catalog
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import (
-    DefectKind,
-    Inspector,
-    StoredBackup,
-)
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.stored_backup import DefectKind, StoredBackup
 from matriarch.repository.stores.base import PARALLEL_REQUESTS, Store
 
 _LABELS = {DefectKind.INCOMPLETE: "incomplete", DefectKind.SUSPECT: "Suspect", DefectKind.NOT_AUTHENTIC: "damaged"}

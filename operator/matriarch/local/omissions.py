@@ -8,10 +8,11 @@ from matriarch.local.ownership.backups import Subject, own_backups
 from matriarch.repository import generations
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.generations import OpenStore
-from matriarch.repository.inventory import StoredBackup, read_inventory
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.omissions import omitted_schemas, open_omissions
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.settings.acknowledged import how_to_acknowledge, is_acknowledged_now, readable_project
 
 REASON = "SchemasOmitted"

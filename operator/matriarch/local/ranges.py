@@ -7,9 +7,9 @@ from datetime import datetime
 
 from matriarch.backup.continuous import StreamEnd
 from matriarch.decide.recovery.ranges import Method, Range
-from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest_body import MAX_CLOCK_ERROR
 from matriarch.repository.names import parse_timestamp
+from matriarch.repository.stored_backup import StoredBackup
 
 
 def backup_ranges(

@@ -20,10 +20,11 @@ from matriarch.repository import manifest_reader, ownership, page_chains
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.generations import OpenStore
-from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import FullManifest
 from matriarch.repository.manifest_index import BrokenManifest, ManifestIndex
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 
 

@@ -18,12 +18,13 @@ from matriarch.repository import catalog, integrity, lineage, names, ownership, 
 from matriarch.repository.catalog import BackupFilter, Catalog, every_backup
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, Inventory, StoredBackup, read_inventory
+from matriarch.repository.inventory import Inventory, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import BrokenManifest
 from matriarch.repository.omissions import IsAccepted, nothing_accepted, open_omissions
 from matriarch.repository.pins import read_pins
 from matriarch.repository.spec import ClusterIdentity, Retention
+from matriarch.repository.stored_backup import DefectKind, StoredBackup
 from matriarch.repository.stores.base import Store
 
 MARKS = "expiring"

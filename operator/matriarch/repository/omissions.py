@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Iterable
 
 from matriarch.decide.backup.omissions import Dump, Omission, find_omissions
-from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest, database_tags
 from matriarch.repository.manifest_body import OMITS_SCHEMAS
+from matriarch.repository.stored_backup import StoredBackup
 
 IsAccepted = Callable[[str], bool]
 """Takes the token of an omission."""

@@ -30,8 +30,8 @@ from matriarch.local.ownership.stale_database import require_current_database
 from matriarch.local.shrinking import describe_problem
 from matriarch.local.transfer import Transfer
 from matriarch.repository import names
-from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.spec import Retention
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 from matriarch.serve.database import Database, refuse_options

@@ -5,51 +5,23 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from datetime import datetime
-from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
-from matriarch.common.errors import Corrupt, MatriarchError, Refused
-from matriarch.decide.conditions import Condition
-from matriarch.decide.health.assessment import Node
+from matriarch.common.errors import Refused
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.health.facts import DatabaseState, DataCheck
 from matriarch.local.transfer import Transfer
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.web import models
 
-if TYPE_CHECKING:
-    pass
-
 
 @dataclass(frozen=True, slots=True)
-class Probe:
-    """The state of a database that responds. The first node is the one at the URL."""
+class Probe(DatabaseState):
+    """Adds what the overview shows. The first node is the one at the URL."""
 
-    version: str
     nodes: list[models.Node]
     storage: models.Storage
     mode: str = "alone"
-    closed_by_import: bool = False
-    checksum_failures: int = 0
-    tablespaces: tuple[str, ...] = ()  # those outside the data directory
-    is_behind: bool = False
-    """Whether this is a standby that may lack commits of its primary, so that its backups lack them too."""
-    replayed_at: datetime | None = None  # the last commit that it has
-    replication_faults: tuple[Condition, ...] = ()
-    replication_nodes: tuple[Node, ...] = ()
-
-    @property
-    def major(self) -> int:
-        """The version may be `17.6` or `19beta1`."""
-        return int("".join(takewhile(str.isdigit, self.version)))
-
-
-@dataclass(frozen=True, slots=True)
-class DataCheck:
-    damage: Corrupt | None = None
-    """The finding of the last check that finished. None means that no damage is known."""
-    failure: MatriarchError | None = None
-    """Why the current data could not be checked."""
 
 
 class Database(Protocol):

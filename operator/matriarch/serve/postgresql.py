@@ -14,10 +14,11 @@ from matriarch.common.cache import Cached
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.health.facts import DataCheck
 from matriarch.local.health.replication import ReplicationState, read_replication
 from matriarch.local.transfer import Transfer, selected_databases
 from matriarch.repository.manifest import OpenedManifest
-from matriarch.serve.database import DataCheck, Probe, node, refuse_options
+from matriarch.serve.database import Probe, node, refuse_options
 from matriarch.sql.server import Server
 from matriarch.web import models
 

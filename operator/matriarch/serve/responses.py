@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 from urllib.parse import quote
 
 from matriarch.migrations.plan import Plan
-from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.names import parse_timestamp
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.serve.operations import Operation
 from matriarch.web import models
 from matriarch.web.responses import timestamp

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 from matriarch.common.backoff import backoff
 from matriarch.local.configuration import BackupPolicy
+from matriarch.local.health.conditions import is_overdue
 from matriarch.serve.backups import Backups
-from matriarch.serve.conditions import is_overdue
 from matriarch.serve.operations import Operation
 
 POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended

@@ -17,9 +17,10 @@ from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.insights.sqlite.reader import Reader
 from matriarch.jobs.spec import BackupTask
+from matriarch.local.health.facts import DataCheck
 from matriarch.local.transfer import Transfer
 from matriarch.repository.manifest import OpenedManifest
-from matriarch.serve.database import DataCheck, Probe, node, refuse_options
+from matriarch.serve.database import Probe, node, refuse_options
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_integrity, check_length
 from matriarch.sql.sqlite.live_file import sidecar_path

@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 from matriarch.backup.continuous import StreamEnd
 from matriarch.local.configuration import BackupPolicy
+from matriarch.local.health.conditions import archive_conditions
 from matriarch.local.health.store_reader import StoreContents
-from matriarch.serve.conditions import archive_conditions
 from tests.postgres.continuous.machine import eventually
 
 

@@ -29,13 +29,11 @@ from matriarch.repository import catalog
 from matriarch.repository.emptied import current_emptying
 from matriarch.repository.generations import OpenStore, list_generations
 from matriarch.repository.history import merge
-from matriarch.repository.inventory import (
-    Inspector,
-    StoredBackup,
-)
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_cache import ManifestCache
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 from matriarch.settings.stores import address

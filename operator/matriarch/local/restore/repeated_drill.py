@@ -18,9 +18,10 @@ from matriarch.local.restore.sources import Sources
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.generations import list_generations
-from matriarch.repository.inventory import DefectKind, Inspector
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import ClusterIdentity, StoreSpec
+from matriarch.repository.stored_backup import DefectKind
 
 
 @dataclass(frozen=True, slots=True)

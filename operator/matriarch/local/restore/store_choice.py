@@ -10,10 +10,11 @@ from matriarch.common.reasons import Reason
 from matriarch.repository import catalog
 from matriarch.repository.catalog import BackupFilter
 from matriarch.repository.generations import OpenStore, locate
-from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stored_backup import StoredBackup
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,10 +41,11 @@ from matriarch.postgres.lsn import format_lsn, parse_lsn
 from matriarch.postgres.timeline import Switch, history_file, parse_history
 from matriarch.repository import lineage, manifest_reader
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_body import Lineage
 from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Session
 

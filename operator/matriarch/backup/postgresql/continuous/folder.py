@@ -25,11 +25,12 @@ from matriarch.postgres.timeline import Switch, WalPosition
 from matriarch.repository import catalog, ownership
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.failed_checks import read_failure
-from matriarch.repository.inventory import Inspector, StoredBackup
+from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 

@@ -20,11 +20,12 @@ from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, Inspector, StoredBackup, check_before_restore, read_inventory
+from matriarch.repository.inventory import Inspector, check_before_restore, read_inventory
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.manifest_reader import open_trusted
 from matriarch.repository.names import parse_timestamp
+from matriarch.repository.stored_backup import DefectKind, StoredBackup
 from matriarch.repository.stores.base import Store
 
 ArchiveSince = Callable[[WalPosition], Archive]

@@ -29,9 +29,10 @@ from matriarch.repository import catalog, integrity, names, ownership, sharing
 from matriarch.repository.catalog import Catalog
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import DefectKind, StoredBackup, read_inventory
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import ExpectedStore
+from matriarch.repository.stored_backup import DefectKind, StoredBackup
 from matriarch.repository.stores.base import Store, delete_all
 
 MARK = "expire/wal.json"

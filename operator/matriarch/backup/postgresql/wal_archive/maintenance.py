@@ -32,10 +32,11 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_
 from matriarch.postgres.timeline import history_file
 from matriarch.repository import catalog, integrity, manifest_reader, ownership, sharing
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import StoredBackup, read_inventory
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.names import timestamp
 from matriarch.repository.pins import write_pins
 from matriarch.repository.spec import ExpectedStore
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 
 MAX_REPORTED_GAPS = 3

@@ -9,8 +9,9 @@ from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable, end_of, restorable
 from matriarch.repository.catalog import BackupFilter, Catalog, every_backup
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import Inspector, StoredBackup, read_inventory
+from matriarch.repository.inventory import Inspector, read_inventory
 from matriarch.repository.manifest_index import ManifestIndex
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 
 RECENT_BACKUPS = 100

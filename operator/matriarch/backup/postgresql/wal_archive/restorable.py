@@ -39,12 +39,10 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 from matriarch.postgres.timeline import WalPosition, history_file
 from matriarch.repository import catalog, names
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.inventory import (
-    StoredBackup,
-    read_inventory,
-)
+from matriarch.repository.inventory import read_inventory
 from matriarch.repository.manifest_body import Body
 from matriarch.repository.manifest_index import NEIGHBORS, ManifestIndex
+from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
 
 _MAX_SEARCHED = 64  # segments before a gap, for a commit; a bulk load fills many without one

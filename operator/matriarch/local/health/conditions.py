@@ -1,10 +1,10 @@
-"""Describe the database of `matriarch serve` with the conditions that a DatabaseCluster would have. Pure."""
+"""Describe a database outside Kubernetes with the conditions that a DatabaseCluster would have. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
+from typing import Any
 
 from matriarch.backup.continuous import BASE_SCHEDULE
 from matriarch.common.errors import MatriarchError
@@ -18,43 +18,20 @@ from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.public_errors import public_message
 from matriarch.local.configuration import NO_KEY, BackupPolicy
+from matriarch.local.health.facts import DatabaseState, DataCheck, StoreFacts
 from matriarch.local.health.store_reader import StoreContents
-from matriarch.local.outcomes import FailedBackup, LastDrill
+from matriarch.local.outcomes import LastDrill
 from matriarch.local.shrinking import describe_problem
-from matriarch.repository.inventory import StoredBackup
 from matriarch.repository.manifest_body import MAX_CLOCK_ERROR
 from matriarch.repository.names import parse_timestamp
 from matriarch.repository.spec import StoreSpec
-from matriarch.serve.database import DataCheck, Probe
-from matriarch.serve.operations import Operation
-from matriarch.web import models
+from matriarch.repository.stored_backup import StoredBackup
 
 _MAX_ARCHIVE_AGE = timedelta(minutes=5)
 _CLOSED_BY_IMPORT = (
     "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
     "one on its own, run: SET default_transaction_read_only = off; and then CALL matriarch_import.reopen();"
 )
-
-
-@dataclass(frozen=True, slots=True)
-class StoreFacts:
-    contents: StoreContents
-    attempts: Sequence[Operation] = ()
-    """The backups of this process that the store has not received, newest first."""
-    obstacle: MatriarchError | None = None
-    """What would stop the next backup."""
-    recorded_failure: FailedBackup | None = None
-    """The last failed backup of any process."""
-    omission: str | None = None
-
-    @property
-    def is_stale(self) -> bool:
-        """Whether the application has left this database."""
-        return getattr(self.obstacle, "reason", "") == Reason.STALE_DATABASE
-
-    @property
-    def failed_attempt(self) -> Operation | None:
-        return next((attempt for attempt in self.attempts if attempt.state == "Failed"), None)
 
 
 def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> bool:
@@ -160,13 +137,13 @@ def earlier_gap_conditions(stores: Sequence[StoreContents]) -> Iterator[Conditio
             yield Condition(ConditionType.WAL_CONTINUOUS, "False", "EarlierGap", contents.earlier_gap)
 
 
-def availability_condition(address: str, result: Probe | MatriarchError) -> Condition:
-    if isinstance(result, Probe):
+def availability_condition(address: str, result: DatabaseState | MatriarchError) -> Condition:
+    if isinstance(result, DatabaseState):
         return Condition(ConditionType.AVAILABLE, "True", "Responding", f"{address} responds.")
     return Condition(ConditionType.AVAILABLE, "False", getattr(result, "reason", "Unavailable"), str(result))
 
 
-def probe_conditions(probe: Probe) -> Iterator[Condition]:
+def probe_conditions(probe: DatabaseState) -> Iterator[Condition]:
     if probe.closed_by_import:
         yield Condition(ConditionType.READY, "False", "ClosedByImport", _CLOSED_BY_IMPORT)
     if probe.checksum_failures:
@@ -189,7 +166,7 @@ def drill_conditions(drill: LastDrill) -> Iterator[Condition]:
         yield Condition(ConditionType.RESTORABLE, "False", drill.reason, message)
 
 
-def migration_conditions(migrations: Sequence[models.Migration]) -> Iterator[Condition]:
+def migration_conditions(migrations: Sequence[Mapping[str, Any]]) -> Iterator[Condition]:
     """Pending migrations are no fault: in a project, they are part of the next release."""
     for migration in migrations:
         for reason, text, names in (
