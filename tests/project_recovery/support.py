@@ -60,13 +60,13 @@ def serve_backup():
     return asyncio.run(_serve(Operation("Backup", "nightly", is_scheduled=True)))
 
 
-def serve_restore():
-    return asyncio.run(_serve(Operation("Restore", "latest")))
+def serve_restore(state="Complete"):
+    return asyncio.run(_serve(Operation("Restore", "latest"), state))
 
 
-async def _serve(operation):
+async def _serve(operation, state="Complete"):
     await run_in_serve(operation)
-    assert operation.state == "Complete", operation.message
+    assert operation.state == state, operation.message
     return operation
 
 

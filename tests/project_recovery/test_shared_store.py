@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.common.errors import Refused
 from matriarch.repository import completion
 from matriarch.repository.manifest import write
 from matriarch.repository.stores.local import LocalDirectory
@@ -200,8 +199,7 @@ def test_a_missing_file_is_filled_from_another_project_only_by_name(tmp_path):
     projects.enter("blog")
     for flag in ("--yes", "--dry-run"):
         assert "[BackupAmbiguous]" in run("restore", flag, code=2).output
-    with pytest.raises(Refused):
-        serve_restore()
+    assert of_shop in serve_restore(state="Failed").message
     assert not Path("app.db").exists()
     run("restore", "--backup", of_shop)
     assert projects.owner("blog", "shop") == "shop"
