@@ -17,7 +17,7 @@ from tests.support.postgres import PATIENCE
 from tests.support.project import bucket_settings
 
 RARE_SWITCHES = "archiver._Connection._is_switch_due = lambda _: False"
-NO_HURRY = f"from matriarch.cli.serve import continuous; continuous.FINISH_SECONDS = {PATIENCE}"
+NO_HURRY = f"from matriarch.serve import continuous; continuous.FINISH_SECONDS = {PATIENCE}"
 COMPOSE_TIMEOUT = 10.0
 SLOW_MACHINE = 10.0  # seconds; a process that waits for a silent peer takes at least a minute
 
