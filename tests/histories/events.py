@@ -177,7 +177,9 @@ def look(world: World, command: str) -> None:
     damage = world.damage
     with laws.looking_is_harmless(world):
         if command == "drill_without_space":
-            world.machine.project.attempt("drill", preexec_fn=_limit_file_size)
+            # Python would leave truncated bytecode behind, which breaks every later import of that module.
+            environment = world.machine.project.environment | {"PYTHONDONTWRITEBYTECODE": "1"}
+            world.machine.project.attempt("drill", preexec_fn=_limit_file_size, env=environment)
         elif command == "doctor":
             world.machine.project.attempt("doctor")
         elif command == "drill":
