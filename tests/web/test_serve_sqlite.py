@@ -67,7 +67,8 @@ def test_a_lost_table_and_a_lost_file_are_restored(tmp_path: Path, database: Pat
         assert query(database, "SELECT count(*) FROM note") == [2]
         (replaced,) = (path for path in tmp_path.glob("dev*") if path != database)
         assert query(replaced, "SELECT name FROM sqlite_schema") == ["later"]
-        assert [entry["verified"] for entry in server.get(BACKUPS)["backups"]] == [True]
+        after_rollback, restored = server.get(BACKUPS)["backups"]
+        assert (after_rollback["verified"], restored["verified"]) == (False, True)
 
         database.unlink()
         wait("the loss", lambda: server.call("GET", "/api/database/health")[0] == 503 or None, timeout=30)
