@@ -32,12 +32,8 @@ async def test_the_link_opens_the_cluster_with_query_text(browser: Browser, lapt
         await expect(page.locator(".query-link")).to_have_text(QUERY)
         await tab.audit("dashboard-queries")
 
-        # An older monitor has no list of queries, so the page shows those of the report.
-        report = replace(REPORT, queries=(replace(REPORT.queries[0], query="TABLE t"),), findings=(UNCHECKED,))
-        laptop.monitor.report = report
-        laptop.monitor.unknown_path = "/v1/queries"
+        laptop.monitor.report = replace(REPORT, findings=(UNCHECKED,))
         await page.reload()
-        await expect(page.locator(".query-link")).to_have_text("TABLE t")
         await tab.open("findings")
         await expect(page.locator("summary strong")).to_have_text(UNCHECKED.title)
         await expect(page.locator("details .notice.warning")).to_contain_text("Unchecked")

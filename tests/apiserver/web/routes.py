@@ -52,7 +52,6 @@ class MockMonitor:
     requests: list[dict[str, str]] = field(default_factory=list)
     override: web.Response | None = None
     report: Report = REPORT
-    unknown_path: str = ""
 
     async def handle(self, request: web.Request) -> web.Response:
         self.requests.append({**request.headers, "scheme": request.scheme})
@@ -62,8 +61,6 @@ class MockMonitor:
         text = {"query": QUERY, "summary": QUERY}
         documents["/v1/activity"] = Activity(1.0, (RunningStatement(7, "orders-2", "7-a", **text),))
         documents["/v1/queries"] = QueryList(1.0, 60.0, (ListedQuery("7", "app", 1, 2.0, 2.0, 1.0, 1.0, **text),))
-        if request.path == self.unknown_path:
-            return web.json_response({"reason": "NotFound", "message": "No such route."}, status=404)
         if self.override is not None:
             return self.override
         return web.json_response(

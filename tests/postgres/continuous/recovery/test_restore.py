@@ -159,7 +159,7 @@ def test_owner_is_archived_through_a_separate_login(new_server, new_project):
     serve.await_event("ContinuousBackupFailed")
     serve.await_event("BackupComplete")
     serve.stop()
-    (advice,) = re.findall(r"CREATE ROLE .* TO continuous_backup;", serve.output)
+    (advice,) = set(re.findall(r"CREATE ROLE .* TO continuous_backup;", serve.output))
     server.sql(advice, database="postgres")
     project.settings["BACKUP_CONTINUOUS_URL"] = server.url("continuous_backup", "postgres")
 

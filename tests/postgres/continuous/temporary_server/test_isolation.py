@@ -94,6 +94,7 @@ def test_drills_restores_and_undo_reach_nothing(project, other, outside, major):
     with (server.data / "postgresql.conf").open("a") as file:
         file.write(f"data_directory = '{server.data}'\nrecovery_end_command = 'touch {outside}/ended'\n")
     server.sql(f"""
+        CREATE USER MAPPING FOR PUBLIC SERVER plain OPTIONS (user 'admin', password 'any');  -- for a drill's own role
         CREATE SERVER files FOREIGN DATA WRAPPER file_fdw;
         CREATE FOREIGN TABLE listing (line text) SERVER files OPTIONS (program 'touch {outside}/ran');
     """)
