@@ -38,12 +38,12 @@ FAULTS = {
         "sqlite.Source((chosen := await sqlite.choose(self._sources, self._request)).store, chosen.opened)",
         "sqlite folder 7d: write 50",
     ),
-    "retention ignores the window": Fault(
+    "retention keeps only a day": Fault(
         Law.WINDOW_STAYS,
         "settings/backup.py",
-        "window_days=days",
-        "window_days=None",
-        "sqlite folder 2d: days 1; write 50; days 1; days 1",
+        "return Retention(\n        days=days,\n        window_days=days,",
+        "return Retention(days=1,",
+        "sqlite folder 7d: write 50; days 1; days 1",
     ),
     "damage is not recorded": Fault(
         Law.KNOWN_DAMAGE_COUNTS,
