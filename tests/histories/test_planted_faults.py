@@ -43,7 +43,7 @@ FAULTS = {
         "settings/backup.py",
         "return Retention(\n        days=days,\n        window_days=days,",
         "return Retention(days=1,",
-        "sqlite folder 7d: write 50; days 1; days 1",
+        "sqlite folder 7d: days 1; write 50; write 50; days 1; days 1",
     ),
     "damage is not recorded": Fault(
         Law.KNOWN_DAMAGE_COUNTS,
