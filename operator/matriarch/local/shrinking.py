@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import islice
 
 from matriarch.common.console import ago
-from matriarch.common.errors import MatriarchError, Refused
+from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.emptied import Emptying
@@ -21,8 +20,6 @@ from matriarch.repository.history import History, Located
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import NEIGHBORS
 from matriarch.repository.spec import StoreSpec
-
-log = logging.getLogger(__name__)
 
 RECENT_BACKUPS = 200  # after every backup: a week of hourly ones
 _LATER_WRITES = (
@@ -49,15 +46,11 @@ def refuse_if_emptied(emptying: Emptying | None, option: str) -> None:
 def check_new_backup(
     manifest: Manifest, subject: Subject, spec: StoreSpec, open_folder: OpenStore, keys: tuple[Kek, ...]
 ) -> str | None:
-    """Return a message if the database was recently emptied. The backup is complete even if this cannot be read."""
-    try:
-        history = History([spec], open_folder)
-        own = own_backups(subject, keys)
-        own.learn(history)
-        emptying = read_emptying(manifest, history, own.includes, keys, RECENT_BACKUPS)
-    except MatriarchError as error:
-        log.warning("warning: The backup was not compared with earlier ones. %s", error)
-        return None
+    """Return a message if the database was recently emptied."""
+    history = History([spec], open_folder)
+    own = own_backups(subject, keys)
+    own.learn(history)
+    emptying = read_emptying(manifest, history, own.includes, keys, RECENT_BACKUPS)
     return describe_problem(emptying, datetime.now(UTC))
 
 

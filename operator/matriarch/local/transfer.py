@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 from matriarch.common.cancellation import StopFlag, in_thread
-from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
@@ -52,19 +51,8 @@ class Transfer:
     stop: StopFlag
     is_temporary: bool = False  # The store is deleted when the command ends.
 
-    def _key(self, task: BackupTask) -> Kek | None:
+    def key_for(self, task: BackupTask) -> Kek | None:
         return self.keys[0] if task.encryption and self.keys else None
-
-    async def back_up(self, url: str, task: BackupTask) -> OpenedManifest:
-        """Back up the task's databases, or else those that the URL selects."""
-        if is_sqlite_url(url):
-            return await self.back_up_file(sqlite_path(url), task)
-        from matriarch.sql.server import Server
-
-        server = Server.from_url(url)
-        task = replace(task, databases=task.databases or selected_databases(server))
-        opened, _ = await self.back_up_server(server, task)
-        return opened
 
     async def back_up_file(
         self, path: Path, task: BackupTask, *, scratch: Path | None = None, same_database: bool = False
@@ -74,7 +62,7 @@ class Transfer:
         request = BackupRequest(
             store=self.store,
             path=path,
-            key=self._key(task),
+            key=self.key_for(task),
             task=task,
             scratch=scratch,
             same_database=same_database,
@@ -94,7 +82,7 @@ class Transfer:
             store=self.store,
             servers=[server],
             prefer=prefer,
-            key=self._key(task),
+            key=self.key_for(task),
             task=task,
             tracker=self.tracker,
             stop=self.stop,

@@ -8,7 +8,7 @@ import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 from matriarch.common.cache import Cached
@@ -18,25 +18,22 @@ from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask
-from matriarch.local import retention
+from matriarch.local import backup, retention
 from matriarch.local.configuration import NO_KEY, Settings
 from matriarch.local.health.preconditions import check_next_backup
 from matriarch.local.health.store_reader import StoreReader
 from matriarch.local.notification import Assess, BackupReport, Notifier
-from matriarch.local.outcomes import record_failed_backup, record_used_directory
+from matriarch.local.outcomes import record_failed_backup
 from matriarch.local.ownership.backups import select_expirable
-from matriarch.local.ownership.folder import folder_for_backup
 from matriarch.local.ownership.stale_database import require_current_database
-from matriarch.local.shrinking import describe_problem
 from matriarch.local.transfer import Transfer
 from matriarch.repository import names
 from matriarch.repository.spec import Retention
 from matriarch.repository.stored_backup import StoredBackup
-from matriarch.repository.stores.base import Store
-from matriarch.repository.stores.factory import open_store
 from matriarch.serve.database import Database, refuse_options
 from matriarch.serve.operations import Operation, Operations
 from matriarch.serve.restore import Restore
+from matriarch.serve.stores import ServedStores
 from matriarch.settings.project import Project
 from matriarch.settings.stores import NO_STORE
 from matriarch.web.errors import Unauthorized
@@ -97,9 +94,9 @@ class Backups:
             raise Unavailable(str(by_store[0].problem), reason="StoreUnavailable")
         lists: list[list[tuple[StoreReader, StoredBackup]]] = []
         for store, contents in zip(self.stores, by_store, strict=True):
-            lists.append([(store, backup) for backup in contents.backups])
-            lists.append([(store, backup) for backup in contents.others])
-            lists.append([(store, backup) for backup in contents.foreign])
+            lists.append([(store, stored) for stored in contents.backups])
+            lists.append([(store, stored) for stored in contents.others])
+            lists.append([(store, stored) for stored in contents.foreign])
         # A merge keeps each store's own order, which does not depend on a clock.
         return list(heapq.merge(*lists, key=lambda pair: pair[1].manifest.body.finished, reverse=True))
 
@@ -117,6 +114,7 @@ class Backups:
             name=operation.name,
             is_complete=operation.state == "Complete",
             is_emptied=operation.emptied is not None,
+            has_new_omission=operation.omission is not None,
             backup_id=operation.manifest.body.file if operation.manifest else None,
             failed_stores=operation.pending_stores,
             messages=[operation.message],
@@ -176,8 +174,7 @@ class Backups:
                 except MatriarchError as error:
                     message = str(error)
                 messages.append(self.labelled(store, message))
-            if operation.emptied:
-                messages.append(operation.emptied)
+            messages += filter(None, (operation.emptied, operation.omission))
             if operation.pending_stores:
                 record_failed_backup(self._settings.url, operation.pending_stores, " ".join(messages))
                 raise Unavailable(" ".join(messages))
@@ -189,30 +186,27 @@ class Backups:
         return f"{store.address}: {message}" if len(self.stores) > 1 else message
 
     async def _back_up(self, operation: Operation, store: StoreReader, task: BackupTask) -> str:
-        # A backup waits minutes for an unavailable store, which would delay the others.
-        if len(self.stores) > 1 and not (contents := await store.contents.get()).readable:
-            raise Unavailable(str(contents.problem))
         operation.tracker = ProgressTracker()
         operation.stop = StopFlag()  # A failed backup may have set the previous flag.
-        open_folder = cache(partial(open_store, stop=operation.stop))
-        keys = self._settings.backups.keys if task.encryption else ()
-        folder = await folder_for_backup(store.spec, open_folder, self._settings.url, keys=keys)
-        transfer = self._transfer(operation, open_folder(folder))
-        opened = await self._database.backup(task, transfer)
-        operation.manifest = operation.manifest or opened.manifest
-        body = opened.body
+        sources = ServedStores(self._settings, operation)
+        stored = await backup.back_up(sources, store.spec, backup.Request(url=self._settings.url, task=task))
+        manifest = stored.opened.manifest
+        operation.manifest = operation.manifest or manifest
         operation.pending_stores.remove(store.address)
-        if store.spec.local is not None:
-            record_used_directory(store.spec.local.path)
+        subject = self._settings.subject
+        comparison = await in_thread(lambda: backup.compare_with_earlier(sources, store.spec, manifest, subject))
+        operation.emptied = operation.emptied or comparison.emptied
+        operation.omission = operation.omission or comparison.omission
         store.contents.invalidate()
         contents = await store.contents_within(STORE_TIMEOUT)
-        operation.emptied = operation.emptied or describe_problem(contents.emptying, datetime.now(UTC))
+        transfer = sources.transfer(stored.store)
         policy = self._settings.backups
         if operation.is_scheduled:
             await self._apply_retention(store, transfer, replace(policy.retention, schedule=SCHEDULE))
-        if task.schedule and any(manifest.body.schedule == ANONYMOUS for manifest in contents.manifests):
+        if task.schedule and any(other.body.schedule == ANONYMOUS for other in contents.manifests):
             rules = replace(policy.retention, weekly=None, monthly=None, yearly=None, schedule=ANONYMOUS)
             await self._apply_retention(store, transfer, rules)
+        body = manifest.body
         messages = [f"Stored {body.file} ({size(body.stored_size)}).", *body.warnings]
         if operation.is_anonymous:
             days = counted(policy.retention_days, "day")
@@ -247,9 +241,6 @@ class Backups:
         """Return whether a scheduled backup is cancelled for it. A recovery script cannot know the schedule."""
         running = self.operations.running
         return restore.target is None and running is not None and running.is_scheduled
-
-    def _transfer(self, operation: Operation, store: Store) -> Transfer:
-        return Transfer(store, self._settings.backups.keys, operation.tracker, operation.stop)
 
     async def _apply_retention(self, store: StoreReader, transfer: Transfer, rules: Retention) -> None:
         """Delete a schedule's expired backups. A failure becomes an event, because the backup itself succeeded."""

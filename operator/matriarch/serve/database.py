@@ -10,8 +10,6 @@ from typing import Any, Protocol
 from matriarch.common.errors import Refused
 from matriarch.jobs.spec import BackupTask
 from matriarch.local.health.facts import DatabaseState, DataCheck
-from matriarch.local.transfer import Transfer
-from matriarch.repository.manifest import OpenedManifest
 from matriarch.web import models
 
 
@@ -40,8 +38,6 @@ class Database(Protocol):
 
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         """Complete the task with a request's options. Raises Refused if the engine lacks one of them."""
-
-    async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest: ...
 
     def copy_url(self, target: str) -> str:
         """Return where a copy with this name goes. Raises Refused if a backup cannot be restored to it."""

@@ -34,6 +34,7 @@ class Operation:
     is_anonymous: bool = False  # requested without a key
     pending_stores: list[str] = field(default_factory=list)  # addresses of the stores that still lack this backup
     emptied: str | None = None  # the message, if this is a backup of a database that was recently emptied
+    omission: str | None = None  # the message, if this backup omits a schema that an earlier one has
     state: str = "Running"
     message: str = ""
     started: datetime = field(default_factory=lambda: datetime.now(UTC))

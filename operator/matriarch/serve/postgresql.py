@@ -16,8 +16,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.jobs.spec import BackupTask
 from matriarch.local.health.facts import DataCheck
 from matriarch.local.health.replication import ReplicationState, read_replication
-from matriarch.local.transfer import Transfer, selected_databases
-from matriarch.repository.manifest import OpenedManifest
+from matriarch.local.transfer import selected_databases
 from matriarch.serve.database import Probe, node, refuse_options
 from matriarch.sql.server import Server
 from matriarch.web import models
@@ -110,10 +109,6 @@ class PostgresDatabase:
         if "jobs" in options and (form != "directory" or not 1 <= jobs <= MAX_JOBS):
             raise Refused(f"jobs must be from 1 to {MAX_JOBS}, and needs the directory format.", reason="BadRequest")
         return replace(task, databases=self._databases, form=form, jobs=jobs)
-
-    async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest:
-        opened, _ = await transfer.back_up_server(self._server, task)
-        return opened
 
     def copy_url(self, target: str) -> str:
         raise Refused(

@@ -13,15 +13,13 @@ from matriarch.common.reasons import Reason
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.local.configuration import Settings
-from matriarch.local.ownership.backups import Subject
 from matriarch.local.ownership.handover import hand_over
 from matriarch.local.restore import rollback
 from matriarch.local.restore.request import Request
-from matriarch.local.restore.sources import Sources
 from matriarch.local.transfer import require_application_restored
-from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import new_id
 from matriarch.serve.operations import Operation
+from matriarch.serve.stores import ServedStores
 from matriarch.settings.project import Project
 
 CHOICE_WAIT = 30.0  # seconds for which the response waits to learn whether the request names a backup
@@ -43,7 +41,7 @@ class Restore:
             allow_unencrypted=not settings.backups.encrypt,
         )
         self._request = Request(url=url, task=task, is_project=is_in_place and settings.is_project)
-        self._sources = _ServedStores(settings, operation)
+        self._sources = ServedStores(settings, operation)
         self._sources.look_for(task.backup, [settings.subject], is_own_required=True)
         self._choosing = asyncio.create_task(self._choose())
 
@@ -92,37 +90,3 @@ class Restore:
         choice = await postgresql.choose(self._sources, self._request)
         self._operation.manifest = choice.opened.manifest
         return choice.description, partial(postgresql.apply, self._sources, self._request, choice)
-
-
-class _ServedStores(Sources):
-    backup_option = "backupId"
-
-    def __init__(self, settings: Settings, operation: Operation) -> None:
-        super().__init__(settings.stores, operation.stop, operation.tracker)
-        self._settings = settings
-
-    @property
-    def keys(self) -> tuple[Kek, ...]:
-        return self._settings.backups.keys
-
-    @property
-    def encrypts(self) -> bool:
-        return self._settings.backups.encrypt
-
-    @property
-    def compresses(self) -> bool:
-        return self._settings.backups.compress
-
-    @property
-    def project_subject(self) -> Subject:
-        return self._settings.subject
-
-    @property
-    def are_configured(self) -> bool:
-        return True
-
-    def note(self, message: str) -> None:
-        """The operation's final message names what was restored."""
-
-    def warn(self, *warnings: str) -> None:
-        self.tracker.warnings += warnings

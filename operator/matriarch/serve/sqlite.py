@@ -18,8 +18,6 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.insights.sqlite.reader import Reader
 from matriarch.jobs.spec import BackupTask
 from matriarch.local.health.facts import DataCheck
-from matriarch.local.transfer import Transfer
-from matriarch.repository.manifest import OpenedManifest
 from matriarch.serve.database import Probe, node, refuse_options
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_integrity, check_length
@@ -98,9 +96,6 @@ class SqliteDatabase:
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         refuse_options(options, ("method",))
         return task
-
-    async def backup(self, task: BackupTask, transfer: Transfer) -> OpenedManifest:
-        return await transfer.back_up_file(self._path, task)
 
     def copy_url(self, target: str) -> str:
         path = self._path.with_name(f"{target}.db")

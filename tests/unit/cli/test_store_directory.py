@@ -6,13 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from matriarch.cli.options import StoreOptions
-from matriarch.cli.standalone.context import StoreAccess
+from matriarch.local.stores import create_directory
+from matriarch.repository.spec import LocalStore, StoreSpec
 
 
 @pytest.mark.parametrize(("path", "created"), [("backups", True), ("empty/backups", False), ("absent/backups", False)])
 def test_the_directory_is_created_beside_other_files(tmp_path: Path, path: str, created: bool) -> None:
     (tmp_path / "empty").mkdir()
-    access = StoreAccess(StoreOptions(store=str(tmp_path / path)))
-    access.open_for_backup(f"postgresql:///app?host={tmp_path}", same_database=False)
+    create_directory(StoreSpec(local=LocalStore(path=str(tmp_path / path))), in_empty_parent=False)
     assert (tmp_path / path).is_dir() == created

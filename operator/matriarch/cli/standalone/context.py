@@ -20,13 +20,11 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
 from matriarch.local.ownership.backups import Subject, subject_of
-from matriarch.local.ownership.folder import folder_for_backup, shared_prefix_warnings
-from matriarch.local.restore.sources import Sources
-from matriarch.local.stores import create_directory, probe
+from matriarch.local.sources import Sources
+from matriarch.local.stores import probe
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stores.base import Store
 from matriarch.settings import stores
 from matriarch.settings.project import Project
 from matriarch.settings.variables import BOOLEANS
@@ -188,21 +186,6 @@ class StoreAccess(Sources):
                 if is_on and (setting := project.lookup(name)) and not BOOLEANS.get(setting.text.strip().lower()):
                     overridden.append(name)
         warn(*stores.unused_settings(project, overridden))
-
-    def open_for_backup(self, url: str, *, same_database: bool, in_empty_parent: bool = False) -> Store:
-        """Open the generation of the database at `url`. With `same_database`, start one if it has none."""
-        store = self.open()
-        if create_directory(self.spec, in_empty_parent=in_empty_parent):
-            note(f"created the directory {store.address}")
-        if len(self.specs) > 1:  # A silent store must not hold up the others.
-            self.call(lambda: probe(self.open_briefly(self.spec)), "Connecting")
-        if self.encrypts and not self.keys:
-            return store  # The backup reports that first.
-        keys = self.keys if self.encrypts else ()
-        folder = folder_for_backup(self.spec, self.open_folder, url, may_start=same_database, keys=keys)
-        store = self.open_folder(self.run(folder, "Connecting"))
-        warn(*self.call(lambda: shared_prefix_warnings(self.spec, self.open_folder), "Connecting"))
-        return store
 
     def progress(self) -> str:
         return format_progress(self.tracker)

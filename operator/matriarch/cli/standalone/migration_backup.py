@@ -8,25 +8,24 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Literal
 
 from matriarch.backup.postgresql.drill.isolation import UNCONFINED
 from matriarch.backup.postgresql.load.locales import MISSING_LOCALE
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.common.console import warn
-from matriarch.common.database_url import is_sqlite_url, sqlite_path
+from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask
-from matriarch.local.ownership.folder import folder_for_backup
+from matriarch.local import backup
 from matriarch.local.stores import create_directory
-from matriarch.local.transfer import Transfer
 from matriarch.migrations.database import Timeouts, open_database
 from matriarch.migrations.deploy import ProgressCallback
 from matriarch.migrations.rehearsal import Rehearsal, rehearse
 from matriarch.migrations.restored_copy import Copy, CopyOptions, restored_copy
 from matriarch.migrations.source import MigrationSource
+from matriarch.repository.stores.base import Store
 from matriarch.sql.server import Server
 
 
@@ -35,6 +34,7 @@ class MigrationBackup:
         """Check the options, without contacting the store. Raises Refused."""
         self.access = StoreAccess(options)
         self.scratch = scratch
+        self._store: Store | None = None
         self._keys = self.access.keys if self.access.encrypts else ()
         if self.access.encrypts and not self._keys:
             raise Refused(
@@ -45,23 +45,24 @@ class MigrationBackup:
 
     async def take(self, url: str) -> str:
         """Back up the database, and return the backup's name. Raises MatriarchError."""
+        task = BackupTask(encryption=bool(self._keys), compression=self.access.compresses, databases=databases_at(url))
+        request = backup.Request(url=url, task=task, prefer="primary-only", scratch=self.scratch)
         try:
             create_directory(self.access.spec)
-            self.access.spec = await folder_for_backup(self.access.spec, self.access.open_folder, url, keys=self._keys)
-            transfer = Transfer(self.access.open(), self._keys, self.access.tracker, self.access.stop)
-            task = BackupTask(encryption=bool(self._keys), compression=self.access.compresses)
-            name, warnings = await back_up(transfer, url, task, self.scratch, prefer="primary-only")
+            stored = await backup.back_up(self.access, self.access.spec, request)
         except MatriarchError as error:
             error.args = (f"The backup failed, so no migration was applied. {error.cause}",)
             raise
-        warn(*warnings)
-        return name
+        warn(*stored.warnings)
+        self._store = stored.store
+        return stored.opened.body.name
 
     @asynccontextmanager
     async def restore(self, name: str, url: str, *, loopback: bool = False) -> AsyncIterator[Copy]:
-        """Restore the backup `name` into a temporary copy of the database at `url`."""
+        """Restore the backup `name`, which `take` has stored, into a temporary copy of the database at `url`."""
+        assert self._store is not None
         async with restored_copy(
-            self.access.open(),
+            self._store,
             self._keys,
             name,
             replace(copy_options(url, self.scratch, loopback=loopback), reads_foreign_servers=True),
@@ -86,17 +87,9 @@ class MigrationBackup:
             )
 
 
-async def back_up(
-    transfer: Transfer, url: str, task: BackupTask, scratch: Path | None, *, prefer: Literal["any", "primary-only"]
-) -> tuple[str, tuple[str, ...]]:
-    """Back up the URL's database alone. Return the backup's name and its warnings."""
-    if is_sqlite_url(url):
-        opened = await transfer.back_up_file(sqlite_path(url), task, scratch=scratch)
-        return opened.body.name, opened.body.warnings
-    server = Server.from_url(url)
-    task = replace(task, databases=(server.database or "postgres",))
-    opened, warnings = await transfer.back_up_server(server, task, prefer)
-    return opened.body.name, warnings
+def databases_at(url: str) -> tuple[str, ...]:
+    """A migration changes only the URL's database, even if that is `postgres`."""
+    return () if is_sqlite_url(url) else (Server.from_url(url).database or "postgres",)
 
 
 def copy_options(url: str | None, scratch: Path | None, *, loopback: bool) -> CopyOptions:

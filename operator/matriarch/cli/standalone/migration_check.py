@@ -14,7 +14,7 @@ from matriarch.backup.postgresql.drill.server import temporary_folder
 from matriarch.cli import terminal
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.standalone.migrate import Target
-from matriarch.cli.standalone.migration_backup import back_up, copy_options
+from matriarch.cli.standalone.migration_backup import copy_options, databases_at
 from matriarch.cli.standalone.migration_check_report import format_markdown, format_text
 from matriarch.cli.standalone.migration_safeguard import Safeguard, databases_at_risk
 from matriarch.common import console
@@ -24,6 +24,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.jobs.spec import BackupTask
+from matriarch.local import backup as local_backup
 from matriarch.local.transfer import Transfer
 from matriarch.migrations.check import CheckOptions, CheckReport, check_command, check_source
 from matriarch.migrations.deploy import DeployProgress
@@ -148,10 +149,11 @@ async def _make_copy(
         await require_programs_for(data.url)
         async with temporary_folder(options.scratch) as folder:
             store = open_store(StoreSpec(local=LocalStore(path=str(folder))), stop)
-            task = BackupTask(encryption=False)
+            task = BackupTask(encryption=False, databases=databases_at(data.url))
             transfer = Transfer(store, (), tracker, stop, is_temporary=True)
-            name, _ = await back_up(transfer, data.url, task, options.scratch, prefer="any")
-            async with restored_copy(store, (), name, options, tracker=tracker, stop=stop) as copy:
+            request = local_backup.Request(url=data.url, task=task, scratch=options.scratch)
+            opened, _ = await local_backup.write(transfer, request)
+            async with restored_copy(store, (), opened.body.name, options, tracker=tracker, stop=stop) as copy:
                 report.checked_on = "a new copy of the database"
                 yield copy
     else:

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.context import StoreAccess
-from matriarch.cli.standalone.migration_backup import back_up
+from matriarch.cli.standalone.migration_backup import databases_at
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.console import note, printable
 from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
@@ -23,12 +23,11 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
 from matriarch.jobs.spec import BackupTask
-from matriarch.local.ownership.folder import folder_for_backup
+from matriarch.local import backup as local_backup
 from matriarch.local.transfer import Transfer
 from matriarch.migrations.database import open_database
 from matriarch.migrations.other_tools.local_command import LocalCommand
 from matriarch.migrations.reasons import MigrationReason
-from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import LocalStore, StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.settings.project import DatabaseChoice, Project
@@ -108,13 +107,14 @@ class Safeguard:
         folder = ScratchFolder(self.scratch, "before-check-")
         try:
             spec = StoreSpec(local=LocalStore(path=str(folder.path)))
-            name = await self._write(database.url, spec, (), is_temporary=True)
+            transfer = Transfer(open_store(spec, self.stop), (), ProgressTracker(), self.stop, is_temporary=True)
+            opened, _ = await local_backup.write(transfer, self._request(database.url, encrypts=False))
         except BaseException as error:
             folder.remove()
             if isinstance(error, MatriarchError):
                 error.args = (f"The backup before the command failed. {error.cause} --no-backup checks without it.",)
             raise
-        return _SafetyBackup(database, columns, name, folder)
+        return _SafetyBackup(database, columns, opened.body.name, folder)
 
     async def _back_up_in_project(self, url: str) -> str | None:
         project = Project.find()
@@ -127,13 +127,13 @@ class Safeguard:
             return None
         if not (project.local_stores[0].exists() and access.encrypts and access.keys):
             return None
-        folder = await folder_for_backup(access.spec, access.open_folder, url)
-        return await self._write(url, folder, access.keys)
+        access.stop = self.stop
+        stored = await local_backup.back_up(access, access.spec, self._request(url, encrypts=True))
+        return stored.opened.body.name
 
-    async def _write(self, url: str, spec: StoreSpec, keys: tuple[Kek, ...], *, is_temporary: bool = False) -> str:
-        transfer = Transfer(open_store(spec, self.stop), keys, ProgressTracker(), self.stop, is_temporary)
-        name, _ = await back_up(transfer, url, BackupTask(encryption=bool(keys)), self.scratch, prefer="any")
-        return name
+    def _request(self, url: str, *, encrypts: bool) -> local_backup.Request:
+        task = BackupTask(encryption=encrypts, databases=databases_at(url))
+        return local_backup.Request(url=url, task=task, scratch=self.scratch)
 
 
 def databases_at_risk(command: LocalCommand) -> list[str]:

@@ -16,8 +16,8 @@ from matriarch.local.ownership.backups import own_backups, read_details
 from matriarch.local.ownership.folder import identify
 from matriarch.local.ranges import backup_ranges, stream_range
 from matriarch.local.restore.latest import read_ranges
-from matriarch.local.restore.sources import Sources
 from matriarch.local.server_facts import archive_server
+from matriarch.local.sources import Sources
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.manifest_body import Body
 from matriarch.repository.manifest_index import ManifestIndex

@@ -9,7 +9,7 @@ from matriarch.backup.sqlite.pages.states import stream_end
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.recovery.ranges import Range, choose_latest, passed_over
 from matriarch.local.ranges import backup_ranges, stream_range
-from matriarch.local.restore.sources import Sources
+from matriarch.local.sources import Sources
 from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex

@@ -25,8 +25,8 @@ from matriarch.local.restore import recovery as recoveries
 from matriarch.local.restore.archives import expected_databases
 from matriarch.local.restore.recovery import Recovery
 from matriarch.local.restore.request import Request
-from matriarch.local.restore.sources import Sources
 from matriarch.local.server_facts import server_facts
+from matriarch.local.sources import Sources
 from matriarch.local.transfer import Transfer, selected_databases
 from matriarch.repository.emptied import read_emptying_at
 from matriarch.repository.manifest import OpenedManifest

@@ -24,7 +24,7 @@ from matriarch.local.restore.archives import (
 )
 from matriarch.local.restore.latest import read_ranges, use_latest
 from matriarch.local.restore.request import Request
-from matriarch.local.restore.sources import Sources
+from matriarch.local.sources import Sources
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec

@@ -14,7 +14,7 @@ from matriarch.common.stalls import MAX_RUN_SECONDS
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.jobs.drill_spec import DrillTask
 from matriarch.jobs.spec import JobSpec
-from matriarch.local.restore.sources import Sources
+from matriarch.local.sources import Sources
 from matriarch.repository import catalog
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.generations import list_generations

@@ -8,10 +8,10 @@ from collections.abc import Sequence
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError
 from matriarch.jobs.spec import BackupTask
-from matriarch.local import outcomes
-from matriarch.local.ownership.folder import folder_for_backup, has_own_backups
+from matriarch.local import backup, outcomes
+from matriarch.local.ownership.folder import has_own_backups
 from matriarch.local.restore.request import Request
-from matriarch.local.restore.sources import Sources
+from matriarch.local.sources import Sources
 from matriarch.repository.spec import StoreSpec
 from matriarch.settings.stores import address
 
@@ -36,11 +36,14 @@ async def back_up_restored(own: Sources, url: str, stores: Sequence[StoreSpec]) 
     """Return messages for the user. A failure is one of them, because the restore has succeeded."""
     if stores:
         outcomes.record_rollback(url)
+    subject = own.project_subject
+    databases = subject if isinstance(subject, tuple) else ()
+    task = BackupTask(encryption=own.encrypts, compression=own.compresses, databases=databases)
     messages = []
     failed = []
     for spec in stores:
         try:
-            name = await _back_up(own, url, spec)
+            stored = await backup.back_up(own, spec, backup.Request(url=url, task=task))
         except MatriarchError as error:
             own.stop.check()
             failed.append(address(spec))
@@ -50,14 +53,5 @@ async def back_up_restored(own: Sources, url: str, stores: Sequence[StoreSpec]) 
             )
             outcomes.record_failed_backup(url, failed, str(error))
         else:
-            messages.append(f"The restored database is backed up as {name} in {address(spec)}.")
+            messages.append(f"The restored database is backed up as {stored.opened.body.name} in {address(spec)}.")
     return messages
-
-
-async def _back_up(own: Sources, url: str, spec: StoreSpec) -> str:
-    folder = await folder_for_backup(spec, own.open_folder, url, keys=own.keys if own.encrypts else ())
-    subject = own.project_subject
-    databases = subject if isinstance(subject, tuple) else ()
-    task = BackupTask(encryption=own.encrypts, compression=own.compresses, databases=databases)
-    opened = await own.transfer(own.open_folder(folder)).back_up(url, task)
-    return opened.body.name

@@ -22,7 +22,7 @@ from matriarch.local.ownership.backups import check_other_file
 from matriarch.local.ownership.folder import check_latest
 from matriarch.local.restore.latest import read_ranges, use_latest
 from matriarch.local.restore.request import Request
-from matriarch.local.restore.sources import Sources
+from matriarch.local.sources import Sources
 from matriarch.repository.history import History, Located
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_reader import find_trusted, require_engine

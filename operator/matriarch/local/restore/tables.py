@@ -21,7 +21,7 @@ from matriarch.local.restore import sqlite
 from matriarch.local.restore.archives import expected_databases
 from matriarch.local.restore.recovery import Recovery
 from matriarch.local.restore.request import Request
-from matriarch.local.restore.sources import Sources
+from matriarch.local.sources import Sources
 from matriarch.sql.server import Server
 
 _EARLIER = "--target-time or --backup chooses an earlier state"

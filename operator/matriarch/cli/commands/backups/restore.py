@@ -149,9 +149,9 @@ def _restore_from_store(context: typer.Context, options: RestoreOptions, *, is_p
 
         tables.restore(to, options.table, options.into_schema, options)
     elif modes.is_sqlite(to):
-        from matriarch.cli.standalone.backups import sqlite
+        from matriarch.cli.standalone.backups import sqlite_restore
 
-        sqlite.restore(to, options, is_project=is_project)
+        sqlite_restore.restore(to, options, is_project=is_project)
     else:
         modes.refuse(context, modes.RESTORE_TO)
         from matriarch.cli.standalone.backups import postgresql_restore

@@ -2,26 +2,34 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from matriarch.cli.backup_options import BackupOptions
+from matriarch.cli.standalone.backups.backup_output import show_backup
 from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit
-from matriarch.common.console import warn
-from matriarch.common.database_url import is_sqlite_url
-from matriarch.common.errors import MatriarchError
+from matriarch.common.console import note, warn
+from matriarch.common.database_url import is_sqlite_url, require_file, sqlite_path
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import size
-from matriarch.local import omissions
-from matriarch.local.health.loss_watch import remember_backup
+from matriarch.common.reasons import Reason
+from matriarch.jobs.spec import BackupTask
+from matriarch.local import backup, omissions
 from matriarch.local.notification import BackupReport
-from matriarch.local.outcomes import record_failed_backup, record_used_directory
+from matriarch.local.outcomes import record_failed_backup
 from matriarch.local.ownership.backups import subject_of
-from matriarch.local.shrinking import check_new_backup
+from matriarch.local.stores import create_directory
 from matriarch.repository.manifest import Manifest
 from matriarch.settings.project import DatabaseChoice
 from matriarch.settings.stores import address
+from matriarch.sql.sqlite import database
 
 _NOT_ATTEMPTED = (Exit.USAGE, Exit.INTERRUPTED)
+_NO_KEY = """\
+Backups are encrypted, and no key was given. If you have no key yet, run `matriarch init`, or create one:
+
+    (umask 077; set -C; openssl rand -hex 32 > ~/matriarch.key)
+
+Then add --key-file ~/matriarch.key to this command, or set BACKUP_ENCRYPTION_KEY to the key or to passphrase:TEXT.
+Keep a copy of the key elsewhere: no backup can be restored without it. --unencrypted stores a backup without a key."""
 
 
 def back_up(url: str, options: BackupOptions, report: BackupReport, *, is_compress_given: bool = False) -> None:
@@ -29,52 +37,74 @@ def back_up(url: str, options: BackupOptions, report: BackupReport, *, is_compre
     report.database = DatabaseChoice(url).address
     access = StoreAccess(options, options.max_rate)
     access.warn_of_unused_settings()
-    compress = options.compress if is_compress_given else access.compresses
-    options = replace(options, unencrypted=not access.encrypts, compress=compress)
-    access.in_each_store(lambda each: _back_up_to(each, url, options, report))
+    task = BackupTask(
+        method="logical" if options.method == "logical" else "physical",
+        pgdata=str(options.pgdata) if options.pgdata else None,
+        max_increments=options.max_increments if options.incremental else None,
+        databases=tuple(options.database or ()),
+        form="directory" if options.form == "directory" else "plain",
+        jobs=options.jobs,
+        compression=options.compress if is_compress_given else access.compresses,
+        encryption=access.encrypts,
+    )
+    request = backup.Request(url=url, task=task, same_database=options.same_database, level=options.level)
+    access.in_each_store(lambda each: _back_up_to(each, request, options, report))
 
 
-def _back_up_to(access: StoreAccess, url: str, options: BackupOptions, report: BackupReport) -> None:
+def _back_up_to(access: StoreAccess, request: backup.Request, options: BackupOptions, report: BackupReport) -> None:
     try:
-        manifest = _run_engine(access, url, options)
+        manifest = _store(access, request, as_json=options.as_json)
     except BaseException as error:
         report.failed_stores.append(address(access.spec))
         report.add_failure(error)
         if isinstance(error, MatriarchError) or (isinstance(error, SystemExit) and error.code not in _NOT_ATTEMPTED):
-            record_failed_backup(url, report.failed_stores, " ".join(report.messages[-1:]))
+            record_failed_backup(request.url, report.failed_stores, " ".join(report.messages[-1:]))
         raise
-    if access.spec.local is not None:
-        record_used_directory(access.spec.local.path)
-    remember_backup(access.spec, manifest)
     body = manifest.body
     report.backup_id = report.backup_id or body.file
     report.messages += [f"Stored {body.file} ({size(body.stored_size)}) in {address(access.spec)}.", *body.warnings]
-    subject = subject_of(url, options.database)
-    emptied = access.call(
-        lambda: check_new_backup(manifest, subject, access.spec, access.open_folder, access.keys),
+    subject = subject_of(request.url, options.database)
+    comparison = access.call(
+        lambda: backup.compare_with_earlier(access, access.spec, manifest, subject),
         "reading manifests",
         interrupted="the backup is complete",
     )
-    if emptied:
-        warn(emptied)
+    if comparison.emptied:
+        warn(comparison.emptied)
         report.is_emptied = True
-        report.messages.append(emptied)
-    omission = access.call(
-        lambda: omissions.check_new_omissions(manifest, subject, access.spec, access.open_folder, access.keys),
-        "reading manifests",
-        interrupted="the backup is stored",
-    )
-    if omission:
-        warn(f"{omission} [{omissions.REASON}]")
+        report.messages.append(comparison.emptied)
+    if comparison.omission:
+        warn(f"{comparison.omission} [{omissions.REASON}]")
         report.has_new_omission = True
-        report.messages.append(omission)
+        report.messages.append(comparison.omission)
 
 
-def _run_engine(access: StoreAccess, url: str, options: BackupOptions) -> Manifest:
-    if is_sqlite_url(url):
-        from matriarch.cli.standalone.backups import sqlite
+def _store(access: StoreAccess, request: backup.Request, *, as_json: bool) -> Manifest:
+    # A wrong path or key must leave no directory behind.
+    is_sqlite = is_sqlite_url(request.url)
+    if is_sqlite:
+        path = sqlite_path(request.url)
+        with database.translate_errors(path):
+            require_file(path)
+    if not access.keys and request.task.encryption:
+        raise Refused(_NO_KEY, reason=Reason.KEY_MISSING)
+    if create_directory(access.spec, in_empty_parent=is_sqlite):
+        note(f"created the directory {access.open().address}")
+    if request.task.form == "directory":
+        _warn_without_native_reader()
+    stored = access.run(backup.back_up(access, access.spec, request))
+    warn(*stored.warnings)
+    show_backup(stored.opened, stored.store.address, as_json=as_json)
+    if stored.opened.body.suspect:
+        raise SystemExit(Exit.DEGRADED)
+    return stored.opened.manifest
 
-        return sqlite.backup(url, access, options)
-    from matriarch.cli.standalone.backups import postgresql_backup
 
-    return postgresql_backup.backup(url, access, options)
+def _warn_without_native_reader() -> None:
+    from matriarch.backup.postgresql.logical.native import NATIVE
+
+    if NATIVE is None:
+        warn(
+            "This installation lacks the C library of the image, so large tables are not read in parallel. "
+            "The backup is complete all the same. See docs/cluster/install.md."
+        )

@@ -1,4 +1,4 @@
-"""The stores that one restore, drill or copy reads, and which of their backups are of its database. All calls block."""
+"""The stores of one backup, restore, drill or copy, and which of their backups are of its database. All calls block."""
 
 from __future__ import annotations
 

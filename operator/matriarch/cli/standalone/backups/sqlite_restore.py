@@ -1,59 +1,23 @@
-"""Back up and restore a SQLite file, without Kubernetes."""
+"""Restore a SQLite file, without Kubernetes."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from matriarch.cli import terminal
-from matriarch.cli.backup_options import BackupOptions, RestoreOptions
+from matriarch.cli.backup_options import RestoreOptions
 from matriarch.cli.project.after_restore import protecting
 from matriarch.cli.project.files import warn_unless_ignored
 from matriarch.cli.restore_preview import show_preview
 from matriarch.cli.standalone.backups.restore_request import restore_request
-from matriarch.cli.standalone.context import StoreAccess, describe
+from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import show, show_json
 from matriarch.common.console import note, printable, warn
-from matriarch.common.database_url import require_file, sqlite_path
-from matriarch.common.errors import Refused
+from matriarch.common.database_url import sqlite_path
 from matriarch.common.plural import counted
-from matriarch.common.progress import size
-from matriarch.common.reasons import Reason
 from matriarch.decide.sqlite.pages import format_time
 from matriarch.jobs.result import RestoreResult
-from matriarch.jobs.spec import BackupTask
 from matriarch.local.restore import sqlite as restores
-from matriarch.repository.manifest import Manifest
-from matriarch.sql.sqlite import database
-
-_NO_KEY = """\
-Backups are encrypted, and no key was given. If you have no key yet, run `matriarch init`, or create one:
-
-    (umask 077; set -C; openssl rand -hex 32 > ~/matriarch.key)
-
-Then add --key-file ~/matriarch.key to this command, or set BACKUP_ENCRYPTION_KEY to the key or to passphrase:TEXT.
-Keep a copy of the key elsewhere: no backup can be restored without it. --unencrypted stores a backup without a key."""
-
-
-def backup(url: str, access: StoreAccess, options: BackupOptions) -> Manifest:
-    path = sqlite_path(url)
-    with database.translate_errors(path):
-        require_file(path)
-    if not access.keys and not options.unencrypted:
-        raise Refused(_NO_KEY, reason=Reason.KEY_MISSING)
-    store = access.open_for_backup(url, same_database=options.same_database, in_empty_parent=True)
-    task = BackupTask(compression=options.compress, encryption=not options.unencrypted)
-    opened = access.run(access.transfer(store).back_up_file(path, task, same_database=options.same_database))
-    body = opened.body
-    warn(*body.warnings)
-    if options.as_json:
-        show_json(describe(opened.manifest))
-        return opened.manifest
-    show(body.file)
-    note(
-        f"{counted(body.tables, 'table')}, {counted(body.rows, 'row')}, {size(body.size)} stored as "
-        f"{size(body.stored_size)} in {store.address} and verified"
-    )
-    return opened.manifest
 
 
 def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> None:
