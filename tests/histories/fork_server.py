@@ -9,6 +9,8 @@ runs any release.
 
 import atexit
 import contextlib
+import functools
+import gc
 import importlib
 import json
 import os
@@ -17,6 +19,9 @@ import select
 import signal
 import sys
 from pathlib import Path
+
+import botocore.loaders
+import botocore.session
 
 
 def become_command(entry_point: str, arguments: list[str], folder: Path) -> None:
@@ -38,7 +43,16 @@ def await_exit(pid: int, timeout: float) -> int | None:
     return os.waitstatus_to_exitcode(status) if has_ended else None
 
 
+def preload_s3_model() -> None:
+    """Parse botocore's files here, and not in each fork."""
+    loader = botocore.loaders.JSONFileLoader
+    loader.load_file = staticmethod(functools.cache(loader().load_file))
+    keys = {"aws_access_key_id": "unused", "aws_secret_access_key": "unused"}
+    botocore.session.Session().create_client("s3", "us-east-1", endpoint_url="http://127.0.0.1:1", **keys)
+
+
 def main(entry_point: str, folder: Path) -> None:
+    preload_s3_model()
     (folder / "modules").touch()
     for line in sys.stdin:
         request = json.loads(line)
@@ -48,6 +62,7 @@ def main(entry_point: str, folder: Path) -> None:
         for name in (folder / "modules").read_text().split():
             with contextlib.suppress(ImportError):  # Some are made at run time.
                 importlib.import_module(name)
+        gc.freeze()  # A collection in a fork would copy every page.
 
 
 if __name__ == "__main__":

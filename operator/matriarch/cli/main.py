@@ -124,6 +124,7 @@ def main() -> None:
     if "" in arguments:
         usage("An argument is empty. Check for an unset shell variable.")
     completion.prepare_completion()
+    gc.set_threshold(20_000)  # Imports and parsed documents create many objects, and almost no garbage.
     atexit.register(gc.freeze)  # The last collections would only free memory.
     app = build_app(arguments[0] if arguments else None)
     app(complete_var=completion.COMPLETE_VARIABLE)

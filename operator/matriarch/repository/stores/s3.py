@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
@@ -400,6 +400,7 @@ def _client(spec: S3Store, connections: int) -> S3Client:
     for event in s3_retries.EVENTS:
         hooks.register(event, s3_retries.on_request_created)
     chain = botocore.session.Session(event_hooks=hooks)
+    chain.get_component("data_loader").file_loader.load_file = _read_model
     chain.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=_parse_time)
     # Without keys, botocore looks up a role. A timeout counts as having none and fails the Job permanently.
     chain.set_config_variable("metadata_service_num_attempts", 3)
@@ -416,6 +417,14 @@ def _client(spec: S3Store, connections: int) -> S3Client:
         )
     except Exception as error:
         raise explain(error, f"s3://{spec.bucket}") from error
+
+
+@cache
+def _read_model(path: str) -> Any:
+    """Parsing botocore's files is most of the cost of a client, and a command creates one for each folder."""
+    from botocore.loaders import JSONFileLoader
+
+    return JSONFileLoader().load_file(path)
 
 
 def _parse_time(text: str) -> datetime:

@@ -150,8 +150,7 @@ class Fetcher:
         part = self._spool / f".{name.text}.{secrets.token_hex(4)}"
         try:
             with part.open("xb") as file:
-                # A segment that was switched on a timeout is almost all zeros.
-                written = data.rstrip(b"\0") if hasattr(os, "posix_fallocate") else data
+                written = _without_padding(data) if hasattr(os, "posix_fallocate") else data
                 if len(written) < len(data):
                     # Avoid a sparse file. PostgreSQL recycles it for new WAL, and must not hit a full disk then.
                     os.posix_fallocate(file.fileno(), 0, len(data))
@@ -197,6 +196,15 @@ def _empty(folder: Path) -> None:
             file.unlink()
     except OSError as error:
         raise _spool_error(f"the spool directory {folder} cannot be used", error) from None
+
+
+def _without_padding(data: bytes) -> bytes:
+    """A segment that was switched on a timeout is almost all zeros. `rstrip` takes 0.1 s for those."""
+    zeros = bytes(1 << 16)
+    end = len(data)
+    while data.endswith(zeros, 0, end):
+        end -= len(zeros)
+    return data[:end]
 
 
 def _spool_error(failure: str, error: OSError) -> Unavailable:
