@@ -107,11 +107,12 @@ def protection_repairs_itself(world: World) -> None:
     written = world.write()
     is_repaired = any(_is_protected_after(world, written, jumps) for jumps in _REPAIR_WAITS)
     problems = [problem["reason"] for problem in world.statement.problems]
+    is_in_window = damage.stored_at > world.now() - world.machine.history.retention_days * DAY
     if not is_repaired:
         cause = "damage" if damage.is_unrepaired else "a disturbance"
         world.report(Law.PROTECTION_REPAIRS_ITSELF, f"no protection hours after {cause}", f"problems: {problems}")
         _repair_by_hand(world)
-    elif damage.must_be_reported and set(problems) <= _NO_LOSS:
+    elif damage.must_be_reported and is_in_window and set(problems) <= _NO_LOSS:
         world.report(Law.PROTECTION_REPAIRS_ITSELF, "a loss is not reported", f"problems: {problems}")
     if damage.is_unrepaired:
         world.window_since = world.now()
