@@ -50,7 +50,7 @@ def test_cli_backs_up_verifies_and_restores_a_server(reader, source: Postgres, w
         server.stop()
 
 
-def test_logical_restore_names_a_newer_physical_backup(target, tmp_path):
+def test_latest_means_a_newer_physical_backup(target, tmp_path):
     target.sql("CREATE DATABASE shop")
     target.sql("CREATE TABLE item AS SELECT 1 AS id", database="shop")
     store = ("--store", str(tmp_path))
@@ -58,8 +58,8 @@ def test_logical_restore_names_a_newer_physical_backup(target, tmp_path):
     physical = matriarch("backup", *store, "--url", target.url("shop"), "--method", "physical").strip()
     restore = ("restore", *store, "--to", target.url("shop"), "--in-place", "--dry-run")
 
-    assert physical in matriarch(*restore, stderr=True)
-    assert physical not in matriarch(*restore, "--backup", logical, stderr=True)
+    assert physical in matriarch(*restore)
+    assert physical not in matriarch(*restore, "--backup", logical)
 
 
 def test_backup_of_a_clone_into_the_projects_store_warns(target, workdir, tmp_path):
