@@ -1,6 +1,7 @@
 """Damage and pauses in a chain of change sets: what is stated afterwards, and how the shipper recovers."""
 
 import json
+import shutil
 import time
 from datetime import datetime, timedelta
 
@@ -63,6 +64,17 @@ def listed(project):
     return result.returncode, [row["to"] for row in json.loads(result.stdout)["chains"]]
 
 
+def use_settings(project, stores):
+    project.store_options = []
+    project.environment |= {"DATABASE_URL": URL, "BACKUP_STORE": stores, "XDG_STATE_HOME": str(project.temporary)}
+    project.environment["BACKUP_ENCRYPTION_KEY"] = project.key_file.read_text()
+
+
+def severities(project, reason):
+    problems = json.loads(project.run("status", "-o", "json", key=False).stdout)["assessment"]["problems"]
+    return [problem["severity"] for problem in problems if problem["reason"] == reason]
+
+
 def overwrite_index(project):
     (page,) = query(project.database, "SELECT rootpage FROM sqlite_schema WHERE name = 'by_body'")
     (size,) = query(project.database, "PRAGMA page_size")
@@ -92,11 +104,8 @@ def test_status_lists_the_loss_until_it_leaves_the_retention_window(project, wor
     flip_last_byte(change_sets(project)[1])
     assert project.run("verify").returncode == 1
     write_and_ship(project, worker, INSERT)
-    project.store_options = []
-    project.environment |= {"DATABASE_URL": URL, "BACKUP_STORE": "store", "XDG_STATE_HOME": str(project.temporary)}
-    project.environment["BACKUP_ENCRYPTION_KEY"] = project.key_file.read_text()
-    problems = json.loads(project.run("status", "-o", "json", key=False).stdout)["assessment"]["problems"]
-    assert [problem["severity"] for problem in problems if problem["reason"] == "ChangesLost"] == ["warning"]
+    use_settings(project, "store")
+    assert severities(project, "ChangesLost") == ["warning"]
 
     class InTwoDays(datetime):
         @classmethod
@@ -105,6 +114,27 @@ def test_status_lists_the_loss_until_it_leaves_the_retention_window(project, wor
 
     monkeypatch.setattr(states, "datetime", InTwoDays)
     assert (len(losses(project, days=3)), losses(project, days=1)) == (1, [])
+
+
+@pytest.mark.parametrize("stores", ["store,second", "second,store"])
+def test_a_time_comes_from_the_store_whose_base_is_sound(project, worker, stores):
+    store = project.database.with_name("store")
+    shutil.copytree(store, store.with_name("second"))
+    target = time_of(change_sets(project)[-1])
+    flip_last_byte(next((store / "logical").iterdir()))
+    assert project.run("verify").returncode == 1
+    use_settings(project, stores)
+    result = project.run("restore", "--to", "file:copy.db", "--target-time", target, key=False)
+    assert result.returncode == 0, result.stderr
+    assert dump(store.with_name("copy.db")) == dump(project.database)
+
+
+def test_status_lists_a_damaged_backup_after_the_next_one(project, worker):
+    flip_last_byte(next((project.database.with_name("store") / "logical").iterdir()))
+    assert project.run("verify").returncode == 1
+    project.backup()
+    use_settings(project, "store")
+    assert severities(project, "EarlierBackupDamaged") == ["warning"]
 
 
 def test_shipper_repairs_as_often_as_it_happens(project, worker):

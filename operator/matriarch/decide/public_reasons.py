@@ -35,6 +35,7 @@ _BACKUPS = """
     CheckingStore WaitingForStore BucketMissing BucketNotLocked NotVersioned CredentialsMissing CredentialsRefused
     ClockSkewed PrefixOwnedByAnother SecretReassigned KeyMissing BadKey WrongKey Unencrypted
     ObjectCorrupt ObjectMissing ManifestCorrupt ManifestMissing EmptyBackup WalMissing NoRoom ChangesLost
+    EarlierBackupDamaged
     ExpiryFailed RetentionFailed RetentionOnHold RetentionInProgress ContinuousBackupFailed ContinuousBackupResumed
     DrillStarted DrillPassed DrillOverdue NoBackup Passed
 """

@@ -115,6 +115,22 @@ def lost_change_conditions(stores: Sequence[StoreContents]) -> Iterator[Conditio
         yield Condition(ConditionType.STORE_INTACT, "False", "ChangesLost", f"{losses[0]}{others}")
 
 
+def earlier_damage_conditions(stores: Sequence[StoreFacts], policy: BackupPolicy, now: datetime) -> Iterator[Condition]:
+    """BackupHealthy reports the newest backup, and EarlierGap the base backups of `serve`."""
+    kept_since = now - timedelta(days=policy.retention_days)
+    for store in stores:
+        damaged = [
+            backup
+            for backup in store.contents.backups[1:]
+            if not backup.is_good
+            and backup.manifest.body.schedule != BASE_SCHEDULE
+            and parse_timestamp(backup.manifest.body.finished) > kept_since
+        ]
+        if damaged:
+            message = f"{store.address} has {counted(len(damaged), 'damaged earlier backup')}. {damaged[0].problem}"
+            yield Condition(ConditionType.STORE_INTACT, "False", "EarlierBackupDamaged", message)
+
+
 def offsite_conditions(stores: Sequence[StoreSpec]) -> Iterator[Condition]:
     if stores and all(store.local is not None for store in stores):
         message = "The backups would be lost with this machine, unless their directory is a network mount."

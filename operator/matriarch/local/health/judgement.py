@@ -57,6 +57,7 @@ async def judge(settings: Settings, facts: Facts) -> Judgement:
     found += conditions.drill_conditions(drill)
     found += conditions.migration_conditions(facts.migrations)
     found += conditions.lost_change_conditions(contents)
+    found += conditions.earlier_damage_conditions(facts.stores, policy, now)
     found += conditions.maintenance_conditions(outcomes.load_result(url, "maintenance", RunReport))
 
     ranges = [each for store in facts.stores for each in store.contents.ranges(store.address, now)]

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import islice
 
 from matriarch.backup.continuous import StreamEnd
-from matriarch.common.errors import Refused
+from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.emptied import RowCount, find_current_emptying
@@ -63,9 +63,20 @@ def find_state(newest_first: Iterable[Located], target: datetime | None) -> Stor
     if not located and target is None:
         raise Refused("The store holds no complete backup.", reason=Reason.BACKUP_NOT_FOUND)
     bases = tuple(base for base, _ in located)
+    if target is not None and _has_state(bases[1:], target) and not is_good_base(*located[0][1]):
+        bases = bases[1:]  # Another store, or the previous backup's chain, gives the same result.
     state = choose_state(bases, target)
     store, manifest = next(place for base, place in located if base is state.base)
     return StoredState(store, manifest, state, bases)
+
+
+def _has_state(bases: Sequence[Base], target: datetime) -> bool:
+    """Return whether these bases give every write up to `target`."""
+    try:
+        state = choose_state(bases, target)
+    except (Refused, Corrupt):
+        return False
+    return state.is_intact and state.watched_until >= target
 
 
 def stream_end(store: Store, newest_first: Iterable[Manifest]) -> StreamEnd | None:
