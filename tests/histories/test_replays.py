@@ -24,6 +24,7 @@ SOUND = [
     "postgresql folder 7d: days 8; expire policy",
     "postgresql folder 7d: damage corrupt changes 0 folder verify",
     "postgresql folder 7d: damage corrupt base 0 folder verify",
+    "postgresql folder 7d: days 8; damage delete base 0 folder verify",
 ]
 
 

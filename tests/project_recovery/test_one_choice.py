@@ -112,6 +112,33 @@ def test_an_abandoned_state_is_no_protection_while_the_backup_after_it_fails(res
     assert json_output("status")["assessment"]["recoverableUntil"] is not None
 
 
+def test_a_restore_from_an_older_store_is_a_rollback():
+    create_project()
+    run("backup", "--store", "usb")
+    add_and_back_up("mistake@example.com")
+
+    run("restore", "--store", "usb", "--yes")
+    run("restore", "--yes")
+
+    assert members() == 1
+
+
+def test_an_abandoned_state_is_no_protection_if_its_store_was_unavailable():
+    create_project()
+    run("backup", "--store", "usb")
+    time.sleep(1)  # Backups and the rollback have whole seconds.
+    add_and_back_up("mistake@example.com")
+    time.sleep(1)
+
+    Path("disk").rename("unmounted")
+    run("restore", "--store", "usb", "--yes")
+    Path("unmounted").rename("disk")
+
+    assessment = json_output("status", code=1)["assessment"]
+    assert assessment["recoverableUntil"] is None
+    assert [problem["reason"] for problem in assessment["problems"]] == ["RolledBack"]
+
+
 @pytest.mark.parametrize(
     ("earlier", "option"), [("--unencrypted", "--allow-unencrypted"), ("--key-file=old.key", "--key-file=old.key")]
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import time
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -104,6 +105,76 @@ def test_a_new_machine_adopts_the_only_identity(machines):
     newest = back_up()
     assert_healthy()
     assert after_expiry() == [newest]
+
+
+def write(owner):
+    execute(FILE, f"UPDATE item SET owner = '{owner}'")
+
+
+def test_an_adoption_takes_nothing_from_a_machine_that_is_still_in_use(machines):
+    machines.create("production")
+    first = back_up()
+    machines.enter("staging")
+    assert restored_owner("--backup", first) == "production"
+    machines.enter("production")
+    write("later")
+    second = back_up()
+    machines.enter("staging")
+    write("staging")
+    of_staging = back_up()
+    assert after_expiry() == [of_staging, second, first]
+
+    machines.enter("production")
+    assert restored_owner() == "later"
+    assert after_expiry() == [of_staging, second]
+    machines.enter("third")
+    assert "[BackupAmbiguous]" in run("restore", code=2).stderr
+
+
+def test_a_move_that_was_rehearsed_gets_the_later_data_or_asks(machines):
+    machines.create("old")
+    back_up()
+    for step in ("first", "second"):
+        machines.enter("new")
+        restored_owner()
+        machines.enter("old")
+        write(step)
+        back_up()
+    machines.enter("new")
+    assert restored_owner() == "second"
+
+    of_new = back_up()
+    machines.enter("old")
+    assert of_new in run("restore", "--yes", code=2).stderr  # The new machine may have replaced it.
+    of_old = back_up()
+    assert restored_owner() == "second"
+    machines.enter("new")
+    assert of_old in run("restore", "--yes", code=2).stderr
+
+
+def test_each_machine_continues_all_before_it(machines):
+    machines.create("first")
+    back_up()
+    for name in ("second", "third"):
+        machines.enter(name)
+        restored_owner()
+        write(name)
+        newest = back_up()
+    assert restored_owner() == "third"
+    assert after_expiry() == [newest]
+
+
+def test_a_backup_before_the_restore_names_the_way_to_the_earlier_data(machines):
+    machines.create("lost")
+    execute(FILE, "INSERT INTO item VALUES ('lost'), ('lost')")
+    full = back_up()
+    target = datetime.now(UTC).isoformat()
+    time.sleep(1)  # The start of a backup has whole seconds.
+    machines.create("new")
+    back_up()
+    assert full in run("restore", "--dry-run").stderr
+    assert full in run("restore", "--yes", "--target-time", target, code=1).stderr
+    assert restored_owner("--backup", full, "--target-time", target) == "lost"
 
 
 def test_a_new_machine_with_another_path_keeps_the_earlier_times(machines):

@@ -12,6 +12,7 @@ import msgspec
 from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.common.records import Document
+from matriarch.decide.recovery.ranges import Rollback
 from matriarch.local import last_results
 
 T = TypeVar("T")
@@ -49,15 +50,16 @@ def last_failed_backup(url: str) -> FailedBackup | None:
     return load_result(url, _FAILED_BACKUP, FailedBackup)
 
 
-def record_rollback(url: str) -> None:
+def record_rollback(url: str, to: datetime) -> None:
     # A backup's start has whole seconds, and the next one must count as later.
-    last_results.save(url, _ROLLBACK, datetime.now(UTC).replace(microsecond=0).isoformat())
+    rollback = Rollback(to, datetime.now(UTC).replace(microsecond=0))
+    last_results.save(url, _ROLLBACK, msgspec.to_builtins(rollback))
 
 
-def last_rollback(url: str) -> datetime | None:
-    """Return when this machine last restored the database to an earlier state."""
-    time = load_result(url, _ROLLBACK, datetime)
-    return time if time is not None and time <= datetime.now(UTC) else None  # The clock may have been wrong.
+def last_rollback(url: str) -> Rollback | None:
+    """Return this machine's last restore of the database to an earlier state."""
+    rollback = load_result(url, _ROLLBACK, Rollback)
+    return rollback if rollback and rollback.at <= datetime.now(UTC) else None  # The clock may have been wrong.
 
 
 def record_used_directory(path: str) -> None:

@@ -10,6 +10,7 @@ from functools import cache, cached_property
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Refused
 from matriarch.common.progress import ProgressTracker
+from matriarch.decide.backup.emptied import RowCount
 from matriarch.local.ownership.backups import Subject, own_backups
 from matriarch.local.restore.store_choice import choose_store
 from matriarch.local.shrinking import describe_shrinking, refuse_if_emptied
@@ -45,6 +46,8 @@ class Sources(ABC):
         self.tracker = tracker
         self.rate: int | None = None
         self.backup_id = "latest"
+        self.ended: RowCount | None = None
+        """See `FileBackups.ended`. It is known once `among` is."""
         self._subjects: Sequence[Subject] = ()
         self._is_own_required = False
         manifests = ManifestCache()
@@ -136,6 +139,7 @@ class Sources(ABC):
             own = own_backups(subject, self.keys)
             own.learn(self.history)
             own.require_unambiguous()
+            self.ended = own.ended
             if any(own.includes(*located) for located in self.history):
                 if not own.includes(*next(iter(self.history))):
                     self.note("skipping the newer backups of other databases, which `matriarch backups` lists")

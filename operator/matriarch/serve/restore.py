@@ -60,7 +60,10 @@ class Restore:
         description, apply = await self._choosing
         request = self._request
         sources = self._sources
-        stores = await rollback.stores_to_update(sources, request) if request.is_in_place else []
+        restored = self._operation.manifest
+        assert restored is not None
+        is_rollback = request.is_in_place and rollback.is_rollback(sources, request, sources.specs)
+        stores = await rollback.stores_to_update(sources, request) if is_rollback else []
         result = await apply()
         messages = [f"Restored {description} to {', '.join(result.databases)}."]
         messages += [f"The replaced database is kept as {name}." for name in result.kept]
@@ -68,8 +71,9 @@ class Restore:
         messages += sources.tracker.warnings
         if request.is_project:
             require_application_restored(request.task, result)
-            messages += await hand_over(Project.find(), sources.specs, request.url, self._operation.manifest)
-        messages += await rollback.back_up_restored(sources, request.url, stores)
+            messages += await hand_over(Project.find(), sources.specs, request.url, restored)
+        if is_rollback:
+            messages += await rollback.back_up_restored(sources, request, restored, stores)
         return " ".join(messages)
 
     async def _choose(self) -> tuple[str, Callable[[], Awaitable[RestoreResult]]]:

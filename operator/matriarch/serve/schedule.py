@@ -14,6 +14,7 @@ from matriarch.serve.operations import Operation
 POLL_SECONDS = 1.0  # the wall clock is polled, because timers stop while a laptop is suspended
 FIRST_RETRY_DELAY = timedelta(seconds=10)
 MAX_RETRY_DELAY = timedelta(hours=1)
+RECHECK_INTERVAL = timedelta(hours=1)  # for a backup that was lost or damaged later; it also limits their replacements
 
 
 async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> None:
@@ -21,11 +22,9 @@ async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> 
     if policy.cron is None or policy.lacks_key:
         return
     now = datetime.now(UTC)
-    pending = []
-    for store in backups.stores:
-        contents = await store.contents.get()
-        if not contents.readable or is_overdue(contents, policy, now):  # After a boot, the network may come up late.
-            pending.append(store.address)
+    # After a boot, the network may come up late.
+    pending = await _find_overdue(backups, policy, now, counts_unreadable=True)
+    checked = now
     due = policy.next_run(now)
     not_before = now
     attempts = 0
@@ -36,11 +35,25 @@ async def run_schedule(backups: Backups, policy: BackupPolicy, cluster: str) -> 
             due = policy.next_run(now)
             not_before = now
             attempts = 0
+        if not pending and now >= checked + RECHECK_INTERVAL:
+            pending = await _find_overdue(backups, policy, now, counts_unreadable=False)
+            checked = now
+            attempts = 0
         if pending and now >= not_before and backups.operations.running is None:
             operation = Operation("Backup", f"{cluster}-scheduled-{now:%Y%m%d-%H%M%S}", is_scheduled=True)
             backups.start_backup(operation, {}, pending)
             await operation.ended.wait()
             pending = operation.pending_stores
             attempts = attempts + 1
+            checked = now
             not_before = datetime.now(UTC) + backoff(attempts, FIRST_RETRY_DELAY, MAX_RETRY_DELAY)
         await asyncio.sleep(POLL_SECONDS)
+
+
+async def _find_overdue(backups: Backups, policy: BackupPolicy, now: datetime, *, counts_unreadable: bool) -> list[str]:
+    overdue = []
+    for store in backups.stores:
+        contents = await store.contents.get()
+        if is_overdue(contents, policy, now) or (counts_unreadable and not contents.readable):
+            overdue.append(store.address)
+    return overdue

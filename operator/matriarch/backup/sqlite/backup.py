@@ -43,7 +43,7 @@ from matriarch.sql.sqlite.reading import read_database
 
 _OTHER_MACHINE = (
     "The store has backups of this path from another machine, and this file does not continue them. If it should have "
-    "their data, run `matriarch restore --backup {backup}`."
+    "their data, run `matriarch restore --backup {backup}`. Add --target-time for its continuous backup."
 )
 
 

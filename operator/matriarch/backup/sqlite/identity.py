@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 from matriarch.backup.sqlite.identity_record import keep_identity, new_identity, read_identity
+from matriarch.decide.backup import identities
 from matriarch.repository.manifest import Manifest, OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.stores.base import Store
@@ -61,16 +63,25 @@ def adopt_identity(store: Store, restored: Manifest, path: Path) -> None:
     """On a new machine, let a restored file continue the only database that the store has for the backup's path.
 
     With several, the user has named a backup, perhaps to fill yet another machine. The next backup then assigns a new
-    identity, as it does for a copy beside its original.
+    identity, as it does for a copy beside its original. Until its first backup, a machine adopts at each restore.
     """
-    if restored.identity is None or restored.body.sqlite is None or read_identity(path) is not None:
+    own = read_identity(path)
+    if restored.identity is None or restored.body.sqlite is None or (own and not identities.adopted_at(own)):
         return
     source = Path(restored.body.sqlite.path)
     if os.path.lexists(source) and not has_same_path(restored, path):
         return
-    identities = {manifest.identity for manifest in ManifestIndex(store).walk() if has_same_path(manifest, source)}
-    if identities <= {restored.identity, None}:
-        keep_identity(path, restored.identity)
+    manifests = list(ManifestIndex(store).walk())
+    if own and any(manifest.identity == own for manifest in manifests):
+        return
+    backups = [
+        identities.IdentifiedBackup(manifest.identity, has_own_path=True, rows=rows)
+        for manifest in manifests
+        if manifest.identity and has_same_path(manifest, source) and (rows := manifest.row_count)
+    ]
+    if len(identities.find_current(backups)) == 1:
+        time = max(datetime.now(UTC), backups[0].rows.finished)  # The other machine's clock may be ahead.
+        keep_identity(path, identities.adopted(restored.identity, time), replaces=True)
 
 
 def has_same_path(backup: Manifest, path: Path) -> bool:

@@ -19,7 +19,7 @@ from matriarch.common.state_folder import state_folder
 
 FOLDER = ".matriarch-identity"
 _IDENTITY_BYTES = 16
-_IDENTITY = re.compile(f"[0-9a-f]{{{2 * _IDENTITY_BYTES}}}")
+_IDENTITY = re.compile(r"[0-9a-f]{32}(\.[0-9]{13})?")  # An adopted one ends with the time.
 _MAX_RECORD_BYTES = 100
 _READABLE = 0o644  # whatever the umask is: a user who could not read the record would take it for missing
 
@@ -36,15 +36,15 @@ def read_identity(database: Path) -> str | None:
     return identity
 
 
-def keep_identity(database: Path, proposed: str) -> str | None:
-    """Return the database's identity, which becomes `proposed` if it has none.
+def keep_identity(database: Path, proposed: str, *, replaces: bool = False) -> str | None:
+    """Return the database's identity, which becomes `proposed` if it has none, or if that `replaces` it.
 
     Return None if it has none and its folder is read-only. A record in the state directory alone would give each user,
     and each start of a container, another identity.
     """
     record = _record(database)
-    identity = read_identity(database) or proposed
-    if _read(record) is None:
+    identity = proposed if replaces else read_identity(database) or proposed
+    if _read(record) != identity:
         with contextlib.suppress(OSError):
             _make_ignored_folder(record.parent)
             _write(record, identity)

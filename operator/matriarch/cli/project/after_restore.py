@@ -22,14 +22,16 @@ from matriarch.settings.stores import choose_stores
 @contextmanager
 def protecting(request: Request, restored: Manifest, options: StoreOptions) -> Iterator[None]:
     """Surround a restore. Afterwards, the project's backups continue from the restored state."""
-    own = None if request.is_latest else _project_stores(request.url, options)
+    own = None if request.is_latest and options.store is None else _project_stores(request.url, options)
+    if own is not None and not rollback.is_rollback(own, request, StoreAccess(options).specs):
+        own = None
     stores = own.run(rollback.stores_to_update(own, request), "Checking the stores") if own else []
     yield
     if request.is_project:
         continue_backups(request.url, restored, options.endpoint)
-    if own is not None and stores:
+    if own is not None:
         interrupted = "the data is in place, but not backed up; run `matriarch backup`"
-        for message in own.run(rollback.back_up_restored(own, request.url, stores), interrupted=interrupted):
+        for message in own.run(rollback.back_up_restored(own, request, restored, stores), interrupted=interrupted):
             own.note(message)
 
 

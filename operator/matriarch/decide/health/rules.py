@@ -149,6 +149,7 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "NoStore": "Run `matriarch init`, or set BACKUP_STORE.",
     "NoBackup": "Run `matriarch backup{name}`, and schedule it.",
     "NoBackupYet": "Wait for it, or run `matriarch backup{name}`.",
+    "RolledBack": "Run `matriarch backup{name}`.",
     "Overdue": "Run `matriarch backup{name}`, and check that the schedule still runs.",
     "DatabaseEmptied": "Restore the data, then run `matriarch backup{name}`. Otherwise this is reported for a week.",
     "WaitingForRestart": "Run `matriarch restart{name}` unless an update is running. Then take a physical backup.",

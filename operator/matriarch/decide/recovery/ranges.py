@@ -31,6 +31,14 @@ class Range:
     """Why a stream ends before the writes that were stored later."""
 
 
+@dataclass(frozen=True, slots=True)
+class Rollback:
+    """A restore to an earlier state. The database has left all states between the two times."""
+
+    to: datetime
+    at: datetime
+
+
 def choose_latest(ranges: Iterable[Range]) -> Range | None:
     """Return the usable range that reaches furthest. A stream wins a tie, because it may have grown meanwhile."""
     usable = (each for each in ranges if not each.defect)
@@ -43,13 +51,12 @@ def passed_over(ranges: Iterable[Range], chosen: Range) -> list[Range]:
 
 
 def stated_time(
-    ranges: Iterable[Range], *, written_until: datetime | None = None, rolled_back_at: datetime | None = None
+    ranges: Iterable[Range], *, written_until: datetime | None = None, rollback: Rollback | None = None
 ) -> datetime | None:
     """Return the time up to which every commit can be restored, or None if nothing protects the database.
 
     `written_until` is how far a running writer believes that it has stored the stream. It is more recent than a
-    listing, but knows nothing of objects that were lost since. `rolled_back_at` is when the database was last restored
-    to an earlier state. Whatever ends before that holds a state that the database has left.
+    listing, but knows nothing of objects that were lost since.
     """
     ranges = list(ranges)
     if (chosen := choose_latest(ranges)) is None:
@@ -57,4 +64,4 @@ def stated_time(
     until = chosen.last
     if written_until is not None and not any(each.gap for each in ranges):
         until = max(until, written_until)
-    return None if rolled_back_at is not None and until < rolled_back_at else until
+    return None if rollback is not None and rollback.to < until < rollback.at else until

@@ -32,14 +32,24 @@ _CLOSED_BY_IMPORT = (
     "An import has closed this database, so it rejects writes. Use the URL of the import's other side. To use this "
     "one on its own, run: SET default_transaction_read_only = off; and then CALL matriarch_import.reopen();"
 )
+ROLLED_BACK = Condition(
+    ConditionType.BACKUP_HEALTHY,
+    "False",
+    "RolledBack",
+    "The database was restored to an earlier state, and the newest backup is of a state that it has left.",
+)
 
 
 def is_overdue(contents: StoreContents, policy: BackupPolicy, now: datetime) -> bool:
     """Return whether the store has no good backup from after the schedule was last due."""
     due = policy.last_run(now)
-    scheduled = [manifest for manifest in contents.good if manifest.body.schedule != BASE_SCHEDULE]
-    is_current = due is None or any(parse_timestamp(newest.body.finished) >= due for newest in scheduled[:1])
-    return contents.readable and not is_current
+    newest = _last_apart_from_bases(contents)
+    return contents.readable and due is not None and (newest is None or newest < due)
+
+
+def _last_apart_from_bases(contents: StoreContents) -> datetime | None:
+    bodies = (manifest.body for manifest in contents.good)
+    return next((parse_timestamp(body.finished) for body in bodies if body.schedule != BASE_SCHEDULE), None)
 
 
 def backup_condition(store: StoreFacts, policy: BackupPolicy, now: datetime) -> Condition:
@@ -86,7 +96,9 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
 
     is_running = bool(store.attempts) and store.attempts[0].state == "Running"
     if is_overdue(contents, policy, now - NEXT_RUN_GRACE) and not is_running:
-        return "Overdue", f"The newest backup, from {rfc3339(newest)}, is older than the schedule allows."
+        if (last := _last_apart_from_bases(contents)) is None:
+            return "Overdue", "The store has a base backup, but no logical one from the schedule."
+        return "Overdue", f"The newest backup, from {rfc3339(last)}, is older than the schedule allows."
     return None
 
 
@@ -116,14 +128,14 @@ def lost_change_conditions(stores: Sequence[StoreContents]) -> Iterator[Conditio
 
 
 def earlier_damage_conditions(stores: Sequence[StoreFacts], policy: BackupPolicy, now: datetime) -> Iterator[Condition]:
-    """BackupHealthy reports the newest backup, and EarlierGap the base backups of `serve`."""
+    """BackupHealthy reports the newest backup, and EarlierGap a base backup whose damage has cost some times."""
     kept_since = now - timedelta(days=policy.retention_days)
     for store in stores:
         damaged = [
             backup
             for backup in store.contents.backups[1:]
             if not backup.is_good
-            and backup.manifest.body.schedule != BASE_SCHEDULE
+            and not (backup.manifest.body.schedule == BASE_SCHEDULE and store.contents.earlier_gap)
             and parse_timestamp(backup.manifest.body.finished) > kept_since
         ]
         if damaged:

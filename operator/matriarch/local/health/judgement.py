@@ -70,7 +70,9 @@ async def judge(settings: Settings, facts: Facts) -> Judgement:
         ranges = _logical_ranges(facts.stores, now)
         written_until = None
         is_continuous = False
-    until = stated_time(ranges, written_until=written_until, rolled_back_at=outcomes.last_rollback(url))
+    until = stated_time(ranges, written_until=written_until, rollback=outcomes.last_rollback(url))
+    if until is None and choose_latest(ranges) is not None and backed_up.status == "True":
+        found[found.index(backed_up)] = conditions.ROLLED_BACK
 
     key_fault = settings.key_watch.fault() if settings.key_watch else None
     with contextlib.suppress(Refused):  # The settings cannot be read just now.

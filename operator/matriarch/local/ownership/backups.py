@@ -16,8 +16,10 @@ from matriarch.backup.sqlite.identity_record import read_identity
 from matriarch.common.bookkeeping_tables import is_bookkeeping
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
+from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.identities import IdentifiedBackup, find_predecessors
+from matriarch.decide.backup import identities
+from matriarch.decide.backup.emptied import RowCount
 from matriarch.decide.backup.own_files import BackedUpFile, are_alike, continues, find_current_files
 from matriarch.local.ownership.folder import is_restored_file
 from matriarch.repository.catalog import BackupFilter
@@ -52,6 +54,8 @@ def read_details(store: Store, manifest: Manifest, keys: tuple[Kek, ...]) -> Det
 
 
 class ServerBackups:
+    ended = None  # A database has the same name on a new machine.
+
     def __init__(self, databases: tuple[str, ...], keys: tuple[Kek, ...]) -> None:
         self._own_tags = database_tags(databases)
         self._keys = keys
@@ -108,7 +112,11 @@ class FileBackups:
         self._may_open = may_open
         self._identity: str | None = None
         self._identities: dict[str, set[str]] = {}  # by path
+        self._ancestors: set[str] = set()  # They count as this machine's own identity.
         self._predecessors: set[str] = set()
+        self._choices: set[str] = set()  # the identities among which the user may have to choose
+        self.ended: RowCount | None = None
+        """The last backup of this path by another machine, which may be the one that this machine replaces."""
         self._is_private = cache(lambda address: Project.find().is_private_store(address))
         self._candidates: list[Manifest] = []  # for the newest backup, if that is unclear
         self._other_paths: set[str] = set()
@@ -139,7 +147,7 @@ class FileBackups:
 
     def require_unambiguous(self) -> None:
         """Raise Refused (BackupAmbiguous) if the user must say which backup is the newest of this database."""
-        choices = [f"{backup.body.name} of {_path_of(backup) or 'PostgreSQL'}" for backup in self._candidates]
+        choices = [self._describe_candidate(backup) for backup in self._candidates]
         if len(choices) == 1:
             raise Refused(
                 f"{self._path} has no backup here. {choices[0]} is from another machine. Name it with --backup if "
@@ -148,9 +156,15 @@ class FileBackups:
             )
         if choices:
             raise Refused(
-                f"The newest backup of {self._path} may be {' or '.join(choices)}. Choose one with --backup.",
+                f"The newest backup of {self._path} may be {' or '.join(choices)}. Choose one with --backup, and add "
+                "--target-time for its continuous backup.",
                 reason=Reason.BACKUP_AMBIGUOUS,
             )
+
+    def _describe_candidate(self, backup: Manifest) -> str:
+        is_own = self._identity is not None and backup.identity == self._identity
+        source = "this machine" if is_own else _path_of(backup) or "PostgreSQL"
+        return f"{backup.body.name} of {source} ({counted(backup.body.rows, 'row')})"
 
     def includes(self, store: Store, manifest: Manifest) -> bool:
         if self._has_other_identity(store, manifest):
@@ -193,7 +207,7 @@ class FileBackups:
         """No other machine writes to a project's own directory, so a lost identity changes nothing there."""
         if manifest.identity not in (None, self._identity) and self._is_private(store.address):
             return None
-        return manifest.identity
+        return self._identity if manifest.identity in self._ancestors else manifest.identity
 
     def _has_other_identity(self, store: Store, manifest: Manifest) -> bool:
         if self._identity is None:  # On a new machine, any backup may be of the lost database.
@@ -201,16 +215,32 @@ class FileBackups:
         return self._identity_of(store, manifest) not in (None, self._identity, *self._predecessors)
 
     def _learn_identities(self, backups: list[Located]) -> None:
-        own_path = self._own_path
-        identities: dict[str, set[str]] = {}
-        identified = []
+        self._ancestors = set()
+        identified = self._identify(backups)
+        own = self._identity
+        if own and identities.adopted_at(own) and all(manifest.identity != own for _, manifest in backups):
+            own = self._identity = None  # So far it has only restored, and the next restore is again of the newest.
+        self._choices = identities.find_rivals(own, identified) if own else identities.find_current(identified)
+        self._predecessors = set()
+        self.ended = None
+        if own:
+            self._ancestors = identities.find_ancestors(own, identified)
+            identified = self._identify(backups)
+            self._predecessors = identities.find_predecessors(own, identified)
+            ended = identities.find_ended(own, [backup for backup in identified if backup.has_own_path])
+            self.ended = ended.rows if ended and ended.identity not in self._predecessors else None
+        self._identities = {}
         for store, manifest in backups:
-            if (identity := self._identity_of(store, manifest)) and (rows := manifest.row_count):
-                path = _path_of(manifest)
-                identities.setdefault(path, set()).add(identity)
-                identified.append(IdentifiedBackup(identity, path == own_path, rows))
-        self._identities = identities
-        self._predecessors = find_predecessors(self._identity, identified) if self._identity else set()
+            if identity := self._identity_of(store, manifest):
+                self._identities.setdefault(_path_of(manifest), set()).add(identity)
+
+    def _identify(self, backups: list[Located]) -> list[identities.IdentifiedBackup]:
+        own_path = self._own_path
+        return [
+            identities.IdentifiedBackup(identity, _path_of(manifest) == own_path, rows)
+            for store, manifest in backups
+            if (identity := self._identity_of(store, manifest)) and (rows := manifest.row_count)
+        ]
 
     def _newest_of_other_machines(self, backups: list[Located]) -> list[Manifest]:
         """Return the newest backup of each machine, if none of them can be taken for this one."""
@@ -218,7 +248,11 @@ class FileBackups:
         if self._identity is None:
             # The earlier paths of a database that was restored elsewhere have their own identities.
             newest = self._newest_by_identity(each for each in own if _path_of(each[1]) == _path_of(own[0][1]))
+            newest = [manifest for manifest in newest if manifest.identity in self._choices]
             return newest if len(newest) > 1 else []
+        if self._choices:
+            candidates = {self._identity, *self._choices}
+            return self._newest_by_identity(located for located in backups if located[1].identity in candidates)
         if own:
             return []
         return self._newest_by_identity(located for located in backups if _path_of(located[1]) == self._own_path)

@@ -12,17 +12,22 @@ from matriarch.local import backup, outcomes
 from matriarch.local.ownership.folder import has_own_backups
 from matriarch.local.restore.request import Request
 from matriarch.local.sources import Sources
+from matriarch.repository.manifest import Manifest
+from matriarch.repository.names import parse_timestamp
 from matriarch.repository.spec import StoreSpec
 from matriarch.settings.stores import address
 
 
+def is_rollback(own: Sources, request: Request, read: Sequence[StoreSpec]) -> bool:
+    """`own` has the stores of the destination's project, and `read` those that the restore may read."""
+    return not (request.is_latest and set(map(address, own.specs)) <= set(map(address, read)))
+
+
 async def stores_to_update(own: Sources, request: Request) -> list[StoreSpec]:
-    """Return the stores that need a backup after this restore. `own` has those of the destination's project.
+    """Return the stores that need a backup after a rollback.
 
     Call it before the restore. A store that the database does not back up to yet may be production's.
     """
-    if request.is_latest:
-        return []
     owned = []
     with contextlib.suppress(MatriarchError):  # The restore reports a server that does not respond.
         for spec in await in_thread(lambda: own.responding):
@@ -32,10 +37,12 @@ async def stores_to_update(own: Sources, request: Request) -> list[StoreSpec]:
     return owned
 
 
-async def back_up_restored(own: Sources, url: str, stores: Sequence[StoreSpec]) -> list[str]:
+async def back_up_restored(
+    own: Sources, request: Request, restored: Manifest, stores: Sequence[StoreSpec]
+) -> list[str]:
     """Return messages for the user. A failure is one of them, because the restore has succeeded."""
-    if stores:
-        outcomes.record_rollback(url)
+    url = request.url
+    outcomes.record_rollback(url, to=request.time or parse_timestamp(restored.body.started))
     subject = own.project_subject
     databases = subject if isinstance(subject, tuple) else ()
     task = BackupTask(encryption=own.encrypts, compression=own.compresses, databases=databases)

@@ -15,7 +15,9 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.console import printable
 from matriarch.common.database_url import sqlite_path
 from matriarch.common.errors import Corrupt, Refused
+from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.emptied import RowCount
 from matriarch.decide.sqlite.pages import format_time
 from matriarch.jobs.result import RestoreResult
 from matriarch.local.ownership.backups import check_other_file
@@ -105,6 +107,9 @@ def check_newest(sources: Sources, source: Source, *, is_whole_database: bool = 
     if is_whole_database:
         state = source.state or _newest_state(sources, (source.store, source.opened.manifest))
         refuse_emptied_state(state, _own_history(sources), f"--target-time or {sources.backup_option}")
+    rows = source.opened.body.rows
+    if (ended := sources.ended) and ended.rows > 2 * rows:
+        sources.warn(f"This machine's newest backup has only {counted(rows, 'row')}. {_describe_ended(ended)}")
     if source.state is None:
         sources.check_before_restore(source.opened.manifest, is_whole_database=is_whole_database)
 
@@ -125,7 +130,7 @@ def _newest_state(sources: Sources, newest: Located) -> StoredState:
 def _state_at(sources: Sources, target: datetime, *, allow_unencrypted: bool) -> StoredState:
     """With a named backup, only that backup's chains count."""
     if sources.backup_id == "latest":
-        state = find_state(_own_history(sources), target)
+        state = _own_state_at(sources, target)
     else:
         named = sources.find_backup(None, allow_unencrypted=allow_unencrypted)
         require_engine(named, sqlite=True)
@@ -143,6 +148,23 @@ def _state_at(sources: Sources, target: datetime, *, allow_unencrypted: bool) ->
             "writes in between are missing."
         )
     return state
+
+
+def _own_state_at(sources: Sources, target: datetime) -> StoredState:
+    try:
+        return find_state(_own_history(sources), target)
+    except Refused as error:
+        if error.reason != Reason.TARGET_TOO_EARLY or sources.ended is None:
+            raise
+        message = f"This machine has no backup from before {format_time(target)}. {_describe_ended(sources.ended)}"
+        raise Refused(message, reason=error.reason) from error
+
+
+def _describe_ended(last: RowCount) -> str:
+    return (
+        f"Another machine backed up this path before, last as {last.backup}, with {counted(last.rows, 'row')}. To "
+        "restore its data, name one of its backups with --backup, and add --target-time for the changes after it."
+    )
 
 
 def _open_base(sources: Sources, state: StoredState, *, allow_unencrypted: bool) -> Source:

@@ -68,3 +68,9 @@ async def test_only_the_failed_store_is_retried_with_growing_pauses(monkeypatch)
     steps = [(second, None) for second in range(0, 75, 5)]
     found = await runs(monkeypatch, steps, StoreContents(readable=False), failing=["s3"])
     assert found == [(0, "disk", "s3"), (10, "s3"), (30, "s3"), (60, "disk", "s3"), (70, "s3")]
+
+
+async def test_a_store_that_loses_its_backup_gets_another_within_an_hour(monkeypatch):
+    steps = [(second, None) for second in (0, 60, 3000, 3660, 3700, 7300)]
+    found = await runs(monkeypatch, steps, StoreContents())
+    assert [second for second, *_ in found] == [0, 60, 3660, 7300]

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from matriarch.decide.recovery.ranges import Method, Range, choose_latest, passed_over, stated_time
+from matriarch.decide.recovery.ranges import Method, Range, Rollback, choose_latest, passed_over, stated_time
 
 
 def at(minute):
@@ -63,7 +63,9 @@ def test_a_writer_is_believed_only_while_the_stores_show_no_gap(ranges, written)
 
 
 @settings(max_examples=1000, derandomize=True)
-@given(INVENTORIES, TIMES)
-def test_no_time_from_before_a_rollback_is_stated(ranges, rolled_back_at):
-    later = [each for each in ranges if each.last >= rolled_back_at]
-    assert stated_time(ranges, rolled_back_at=rolled_back_at) == stated_time(later)
+@given(INVENTORIES, TIMES, TIMES)
+def test_no_time_that_a_rollback_has_left_is_stated(ranges, to, rolled_back_at):
+    stated = stated_time(ranges, rollback=Rollback(to, rolled_back_at))
+    assert stated in (None, stated_time(ranges))
+    if (usual := stated_time(ranges)) is not None:
+        assert (stated is None) == (to < usual < rolled_back_at)
