@@ -20,6 +20,7 @@ SOUND = [
     "sqlite folder 7d: damage delete everything 0 folder wait",
     "sqlite folder 2d: backup logical; damage delete manifest 0 folder wait; acknowledge_loss; expire policy",
     "sqlite folder 7d: backup logical; backup logical; damage delete backup 1 folder verify",
+    "sqlite folder 7d: backup logical; damage corrupt manifest 0 folder wait",
     "postgresql folder 2d: undo; restart_database crash",
     "postgresql folder 7d: days 8; expire policy",
     "postgresql folder 7d: damage corrupt changes 0 folder verify",

@@ -54,6 +54,7 @@ async def _find_overdue(backups: Backups, policy: BackupPolicy, now: datetime, *
     overdue = []
     for store in backups.stores:
         contents = await store.contents.get()
-        if is_overdue(contents, policy, now) or (counts_unreadable and not contents.readable):
+        is_due = is_overdue(contents, policy, now) or contents.is_newest_damaged
+        if is_due or (counts_unreadable and not contents.readable):
             overdue.append(store.address)
     return overdue

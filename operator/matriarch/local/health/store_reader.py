@@ -8,6 +8,7 @@ import time
 from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cache
+from itertools import islice
 
 from matriarch.backup.continuous import StreamEnd
 from matriarch.backup.postgresql.continuous.window import earlier_gap, stream_end
@@ -32,6 +33,7 @@ from matriarch.repository.history import merge
 from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_cache import ManifestCache
+from matriarch.repository.manifest_index import sequence_in_key
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stored_backup import StoredBackup
 from matriarch.repository.stores.base import Store
@@ -43,6 +45,7 @@ STORE_TIMEOUT = 0.5  # seconds for which the overview waits for a slow store
 DATABASE_TIMEOUT = 5.0  # seconds to identify the database
 ARCHIVE_MAX_AGE = 30.0  # seconds, for the end of the WAL archive
 INSPECTION_MAX_AGE = 600.0  # seconds, for archived WAL and the backups before the newest good one
+MANIFESTS_MAX_AGE = 86_400.0  # seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +70,8 @@ class StoreContents:
     """A gap that a base backup has closed, while it cuts the retention period."""
     losses: tuple[Loss, ...] = ()
     """Those of all generations, also the acknowledged ones."""
+    is_newest_damaged: bool = False
+    """A restore of `latest` may then be refused until another backup follows."""
 
     def ranges(self, store: str, now: datetime) -> list[Range]:
         ranges = list(backup_ranges(store, self.backups, now, needs_encryption=self.has_key))
@@ -154,7 +159,8 @@ class _FolderReader:
     def __init__(self, store: Store, policy: BackupPolicy) -> None:
         self._store = store
         self._policy = policy
-        self._manifests: dict[str, Manifest] = {}
+        self._manifests: dict[str, Manifest] = {}  # newest first
+        self._all_read_at = self._newest_read_at = time.monotonic()
         self._inspected: dict[str, StoredBackup] = {}
         self._inspection_key: object = None
         self._wal_gap = ""
@@ -163,7 +169,14 @@ class _FolderReader:
         self._archived: tuple[float, StreamEnd | None] | None = None  # with the monotonic time of reading it
 
     def list_manifests(self) -> catalog.Catalog:
-        """List the folder. A manifest never changes, so only new ones are downloaded."""
+        """List the folder. Only damage changes a manifest, so those that are known are seldom downloaded again."""
+        now = time.monotonic()
+        if now - self._all_read_at > MANIFESTS_MAX_AGE:
+            self._manifests = {}
+            self._all_read_at = self._newest_read_at = now
+        elif now - self._newest_read_at > INSPECTION_MAX_AGE:
+            self._manifests = dict(islice(self._manifests.items(), 1, None))
+            self._newest_read_at = now
         cached = self._manifests
         listed = set[str]()
 
@@ -192,6 +205,8 @@ class _FolderReader:
         manifest_errors = [
             f"{broken.error}{alternative} Repair or delete {broken.key} in the store." for broken in listing.broken
         ]
+        newest_sequence = backups[0].manifest.body.sequence if backups else 0
+        has_broken_newest = any(sequence_in_key(broken.key) > newest_sequence for broken in listing.broken)
         problems = [newest_problem, *manifest_errors, self._wal_gap]
         has_key = self._policy.encrypt and any(key.opens for key in self._policy.keys)
         problem = next(filter(None, problems), None)
@@ -204,6 +219,7 @@ class _FolderReader:
             lost_changes=self._lost_changes,
             wal_gap=self._wal_gap,
             earlier_gap=self._earlier_gap,
+            is_newest_damaged=bool(newest_problem) or has_broken_newest,
         )
 
     def _stream_end(self, own: list[StoredBackup], listing: catalog.Catalog) -> StreamEnd | None:
