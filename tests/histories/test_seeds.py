@@ -1,4 +1,4 @@
-"""Generated histories: a short one for `make test`, and longer ones for the area. README.md describes how to search further."""
+"""Generated histories: a short one for `make test`, and longer ones for the area. See README.md."""
 
 from __future__ import annotations
 
