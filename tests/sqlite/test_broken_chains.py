@@ -251,6 +251,15 @@ def test_time_in_a_pause_gets_a_warning_and_is_not_listed(project, worker, monke
     assert [query(project.folder / name, "SELECT count(*) FROM note") for name in ("a.db", "b.db")] == [[5], [6]]
 
 
+@pytest.mark.parametrize(
+    ("seconds", "after_failure", "expected"), [(30, False, False), (62, False, True), (2, True, False), (3, True, True)]
+)
+def test_a_failure_makes_a_pause_of_one_missed_scan(seconds, after_failure, expected):
+    seen = datetime.fromisoformat("2026-03-01T00:00Z")
+    scanned = seen + timedelta(seconds=seconds)
+    assert pages.was_paused(seen, scanned, timedelta(seconds=1), after_failure=after_failure) == expected
+
+
 def test_earlier_generation_is_listed(project, worker):
     last = time_of(change_sets(project)[-1])
     store = project.folder / "store"

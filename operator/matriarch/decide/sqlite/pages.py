@@ -197,9 +197,10 @@ class State:
         return max(self.time, self.chain.restorable_until or self.time)
 
 
-def was_paused(last_seen: datetime, scanned: datetime, interval: timedelta) -> bool:
+def was_paused(last_seen: datetime, scanned: datetime, interval: timedelta, *, after_failure: bool) -> bool:
     """Return whether a scan came so late that the previous state cannot stand for the time in between."""
-    return scanned - last_seen > interval + _LATE_SCAN
+    allowed_delay = min(interval, _LATE_SCAN) if after_failure else _LATE_SCAN
+    return scanned - last_seen > interval + allowed_delay
 
 
 def damage_after_check(known: Damage | None, depth: Depth, passed: int, *, has_failed: bool) -> Damage | None:

@@ -67,9 +67,11 @@ class ChainWriter:
         self._previous = base.manifest.sha256
         self._time = datetime.fromisoformat(base.body.finished)
         self._last_seen = self._time  # when the database last matched the newest change set
+        self.has_failed = False  # whether a round has failed since the database was last watched
 
     def note_unchanged(self, time: datetime) -> None:
         self._last_seen = max(self._last_seen, time)
+        self.has_failed = False
 
     def prepare(self, scan: Scan, pages: IO[bytes], interval: timedelta) -> PendingChangeSet | None:
         """Return None if nothing has changed. The first change set is always stored: it shows that the chain began.
@@ -88,7 +90,7 @@ class ChainWriter:
             bookkeeping_rows=scan.bookkeeping_rows,
             encrypted=self.base.dek is not None,
         )
-        is_late = self.length > 0 and was_paused(self._last_seen, time, interval)
+        is_late = self.length > 0 and was_paused(self._last_seen, time, interval, after_failure=self.has_failed)
         return PendingChangeSet(key, time, scan, pages, IdleRecord(self.length, self._last_seen) if is_late else None)
 
     def append(self, store: Store, pending: PendingChangeSet, stop: StopFlag) -> None:

@@ -124,6 +124,8 @@ class Shipper:
             self._fail(Failure(Reason.INTERNAL, "Internal error: see the log for details."))
 
     def _fail(self, failure: Failure) -> None:
+        if self._writer is not None:
+            self._writer.has_failed = True
         if not self._stop.is_set():
             self.state = replace(self.state, failure=failure)
         self._next_review = -math.inf
