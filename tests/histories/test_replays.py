@@ -23,6 +23,7 @@ SOUND = [
     "sqlite folder 7d: backup logical; damage corrupt manifest 0 folder wait",
     "postgresql folder 2d: undo; restart_database crash",
     "postgresql folder 7d: days 8; expire policy",
+    "postgresql folder 7d: new_machine retired other_path; damage delete everything 0 folder wait",
     "postgresql folder 7d: damage corrupt changes 0 folder verify",
     "postgresql folder 7d: damage corrupt base 0 folder verify",
     "postgresql folder 7d: days 8; damage delete base 0 folder verify",

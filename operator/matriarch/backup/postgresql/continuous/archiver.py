@@ -413,6 +413,8 @@ class _Connection:
             if time.monotonic() - inspected_at > INSPECTION_SECONDS:
                 inspected_at = time.monotonic()
                 await self._inspect(self._copier)
+                if self._progress.has_gap:
+                    await self._require_same_folder()
             if self._progress.has_gap and self._has_base:  # whichever process took it
                 await self._close_gap()
             if self._is_base_due(self._copier):
@@ -432,6 +434,15 @@ class _Connection:
         except MatriarchError as error:  # The uploads report a failing store.
             if isinstance(error, Refused) and error.reason == ArchiveReason.SPLIT_BRAIN:
                 raise
+
+    async def _require_same_folder(self) -> None:
+        """An emptied store no longer lists its generations, so no restore would find a repair in one of them."""
+        try:
+            spec = await self._request.find_folder(self._live.facts.system)
+        except MatriarchError:  # The uploads and the next backup report it.
+            return
+        if spec != self._folder.spec:
+            raise Unavailable(f"{self._folder.store.address} is no longer this server's folder in the store.")
 
     async def _find_loss(self, copier: SegmentCopier) -> str:
         """Return why the newest base backup no longer reaches the archive's end, or an empty string."""
