@@ -4649,6 +4649,20 @@ spec:
                           lagMilliseconds:
                             format: int64
                             type: integer
+                    linksBehindSince:
+                      description: Since when a link has been down or late. A restore reads one writer, so the recovery point
+                        stops here.
+                      format: date-time
+                      type: string
+                    linksCurrentSince:
+                      description: When all links had caught up again. Both times are removed once every writer has stored
+                        its data until then.
+                      format: date-time
+                      type: string
+                    archivedUntil:
+                      description: The end of the writers' most recent WAL archive.
+                      format: date-time
+                      type: string
                     operation:
                       description: The operation in progress. Only one runs at a time.
                       required:
@@ -5178,6 +5192,23 @@ spec:
                       format: date-time
                       type: string
                     lacking:
+                      type: string
+                recoveryFault:
+                  description: Set while the primary cannot find or read the newest base backup, or the WAL after it.
+                  required:
+                    - reason
+                    - message
+                    - since
+                  type: object
+                  properties:
+                    reason:
+                      description: BaseBackupMissing, WalMissing or ArchiveUnreadable.
+                      maxLength: 64
+                      type: string
+                    message:
+                      type: string
+                    since:
+                      format: date-time
                       type: string
                 archiveKeys:
                   description: The WAL archive's current key, then earlier keys that older WAL still needs.

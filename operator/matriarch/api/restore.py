@@ -521,7 +521,7 @@ class ResolvedSource(Model):
     """Where the latest data was found, for a Restore that names neither a backup nor a recovery target."""
 
     backup: str | None = None
-    """The Backup, for `source.schedule`."""
+    """The Backup, for `source.schedule`. Unset if only the store still has the backups."""
     method: str | None = None
     """The method, for `source.store`."""
     replays: bool

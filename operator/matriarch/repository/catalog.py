@@ -272,7 +272,7 @@ def is_complete(store: Store, manifest: Manifest) -> bool:
     body = manifest.body
     if body.beside is None:
         return store.size(body.object.path) == body.object.stored_size
-    sizes = {e.key: e.size for e in store.list(_folder(manifest))}
+    sizes = {e.key: e.size for e in store.list(folder_of(manifest))}
     first = sizes.pop(body.object.path, None)
     return first == body.object.stored_size and (len(sizes), sum(sizes.values())) == body.beside
 
@@ -293,11 +293,11 @@ def complete_backups(store: Store, catalog: Catalog) -> set[str]:
         manifest.key
         for manifest in catalog.manifests
         if first_sizes[manifest.body.object.path] == manifest.body.object.stored_size
-        and manifest.body.beside in (None, (counts[_folder(manifest)], sizes[_folder(manifest)]))
+        and manifest.body.beside in (None, (counts[folder_of(manifest)], sizes[folder_of(manifest)]))
     }
 
 
-def _folder(manifest: Manifest) -> str:
+def folder_of(manifest: Manifest) -> str:
     return manifest.body.object.path.rpartition("/")[0]
 
 
@@ -340,7 +340,7 @@ def delete_backup(
     if manifest.body.sqlite is not None:
         page_chains.delete_chains(store, manifest.body.id)
     if manifest.body.beside is not None:
-        delete_all(store, [entry.key for entry in store.list(_folder(manifest))])
+        delete_all(store, [entry.key for entry in store.list(folder_of(manifest))])
     if store.size(check_key(manifest)) is not None:  # a versioned bucket would keep a marker for every deletion
         store.delete(check_key(manifest))
 
@@ -350,7 +350,7 @@ def _referenced_keys(catalog: Catalog) -> set[str]:
 
     A single-object backup is matched by exact key, because another attempt may have left an object with another name.
     """
-    return {m.body.object.path if m.body.beside is None else _folder(m) for m in catalog.manifests}
+    return {m.body.object.path if m.body.beside is None else folder_of(m) for m in catalog.manifests}
 
 
 def _is_referenced(referenced: set[str], key: str) -> bool:

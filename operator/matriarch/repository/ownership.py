@@ -135,7 +135,11 @@ def claim(
             store.put(OWNER, canonical(own_claim), if_absent=True)
         else:
             _write_owner_exclusively(store, canonical(own_claim), system_identifier)
-    check_owner(store, store.get(OWNER), system_identifier)
+    if (stored := store.get(OWNER)) is None:
+        # In an emptied bucket, Versity's gateway takes the delete marker for an object.
+        store.put(OWNER, canonical(own_claim))
+        stored = store.get(OWNER)
+    check_owner(store, stored, system_identifier)
     return is_conditional
 
 

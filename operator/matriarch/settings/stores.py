@@ -42,6 +42,9 @@ def choose_stores(project: Project, flag: str | None, endpoint: str | None) -> t
         if spec.local is None and (project.is_initialized or not any(map(os.environ.get, _CLOUD_LOGINS))):
             with contextlib.suppress(Refused):  # Settings for other stores must not stop this command.
                 spec = _with_access(spec, configured_buckets(project.beside_flags(), endpoint))
+        if spec.s3 is not None and spec.s3.as_of and os.environ.get("AWS_ACCESS_KEY_ID"):
+            # Old versions have a reader of their own, so that the project's keys need no access to them.
+            spec = StoreSpec(s3=replace(spec.s3, credentials=""))
         return (spec,)
     if not project.has_store:
         raise Refused(NO_STORE, reason="Usage")

@@ -103,6 +103,8 @@ def replication_health(overview: models.Overview) -> models.ReplicationHealth:
     messages += _faults(overview["conditions"], CHECKS["replication"])
     messages += [f"{node['name']} is not ready ({node['state']})." for node in replicas if not node["ready"]]
     healthy_message = f"Ready replicas: {ready}." if replicas else "The cluster has no replicas."
+    if links := [each["message"] for each in overview["conditions"] if each["reason"] in ("LinksUp", "LinkDown")]:
+        healthy_message = f"{links[-1]} Ready replicas: {ready}."
     return {
         "assessment": overview["assessment"],
         "healthy": not messages,

@@ -2482,7 +2482,7 @@ spec:
                   type: object
                   properties:
                     backup:
-                      description: The Backup, for `source.schedule`.
+                      description: The Backup, for `source.schedule`. Unset if only the store still has the backups.
                       type: string
                     method:
                       description: The method, for `source.store`.

@@ -156,6 +156,15 @@ class RecoveryGap(Model):
     lacking: str
 
 
+class RecoveryFault(Model):
+    """Set while the primary cannot find or read the newest base backup, or the WAL after it."""
+
+    reason: Annotated[str, Field(max_length=64)]
+    """BaseBackupMissing, WalMissing or ArchiveUnreadable."""
+    message: str
+    since: Time
+
+
 class BaseBackup(Model):
     """The end of a good physical backup."""
 
@@ -456,6 +465,7 @@ class DatabaseClusterStatus(Status):
     """The time up to which the stores can restore the data: from archived WAL, shipped changes or a backup."""
     recovery_window: RecoveryWindow | None = None
     recovery_gap: RecoveryGap | None = None
+    recovery_fault: RecoveryFault | None = None
     archive_keys: Annotated[list[EncryptionKeyRef], Field(max_length=4, json_schema_extra=LIST_ATOMIC)] | None = None
     """The WAL archive's current key, then earlier keys that older WAL still needs."""
     restore_points: RestorePointsStatus | None = None

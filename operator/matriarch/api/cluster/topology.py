@@ -164,6 +164,12 @@ class TopologyStatus(Model):
     """The writer that is the home now. It differs from the spec until a move has finished."""
     members: Annotated[list[MemberStatus], Field(max_length=33, json_schema_extra=list_map("name"))] | None = None
     links: Annotated[list[LinkStatus], Field(max_length=6, json_schema_extra=LIST_ATOMIC)] | None = None
+    links_behind_since: Time | None = None
+    """Since when a link has been down or late. A restore reads one writer, so the recovery point stops here."""
+    links_current_since: Time | None = None
+    """When all links had caught up again. Both times are removed once every writer has stored its data until then."""
+    archived_until: Time | None = None
+    """The end of the writers' most recent WAL archive."""
     operation: OperationStatus | None = None
 
 

@@ -21,6 +21,7 @@ StepTimeout = Annotated[float, typer.Option("--timeout", min=1, max=604_800, hel
 
 _ONLY_FOR = {
     "--before": (Scenario.CORRUPTION, Scenario.RANSOMWARE),
+    "--as-of": (Scenario.RANSOMWARE,),
     "--in-place": (Scenario.CORRUPTION,),
     "--instance": (Scenario.HARDWARE,),
 }
@@ -32,6 +33,10 @@ def recover(
     before: Annotated[
         str | None,
         typer.Option("--before", help="Restore the state before this time, such as '2026-03-01 14:05:00+00'."),
+    ] = None,
+    as_of: Annotated[
+        str | None,
+        typer.Option("--as-of", help="Read a versioned S3 bucket as it was at this time, before backups were deleted."),
     ] = None,
     copy_name: Annotated[
         str | None, typer.Option("--as", help="Name of the restored copy. Defaults to NAME-recovered.")
@@ -65,7 +70,8 @@ def recover(
     request = Request(
         cluster=name,
         scenario=scenario,
-        before=_parse_time(before) if before is not None else None,
+        before=_parse_time("--before", before) if before is not None else None,
+        as_of=_parse_time("--as-of", as_of) if as_of is not None else None,
         copy_name=copy_name,
         in_place=in_place,
         backup=backup,
@@ -74,6 +80,7 @@ def recover(
     )
     arguments = {
         "--before": request.before and request.before.isoformat(),
+        "--as-of": request.as_of and request.as_of.isoformat(),
         "--as": copy_name,
         "--in-place": in_place,
         "--backup": backup,
@@ -83,7 +90,7 @@ def recover(
     for option, scenarios in _ONLY_FOR.items():
         if arguments[option] and scenario not in scenarios:
             usage(f"{option} applies only to --scenario {' and '.join(scenarios)}.")
-    for first, second in (("--as", "--in-place"), ("--backup", "--restore-file")):
+    for first, second in (("--as", "--in-place"), ("--backup", "--restore-file"), ("--backup", "--as-of")):
         if arguments[first] and arguments[second]:
             usage(f"Specify either {first} or {second}.")
     arguments["--from"] = arguments.pop("--backup")  # its key in stored journals
@@ -94,13 +101,13 @@ def recover(
     run_procedure(name, scenario, arguments, plan, options, timeout, evidence_directory)
 
 
-def _parse_time(text: str) -> datetime:
+def _parse_time(option: str, text: str) -> datetime:
     try:
         time = datetime.fromisoformat(to_rfc3339(text))
     except ValueError:
         time = None
     if time is None or time.tzinfo is None or not 2000 <= time.year < 9999:
-        usage(f"--before needs a time with its zone, such as '2026-03-01 14:05:00+00', not {text!r}.")
+        usage(f"{option} needs a time with its zone, such as '2026-03-01 14:05:00+00', not {text!r}.")
     return time.astimezone(UTC)
 
 

@@ -45,6 +45,7 @@ _FIELDS = {
         "status.replica.",
         "status.backup.",
         "status.walArchive.",
+        "status.recoveryFault.",
         "status.recoveryGap.",
         "status.recoveryWindow.",
         "status.restorePoints.",

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from matriarch.cli.recover.journal import Journal
 from matriarch.cli.terminal import table
 from matriarch.common.console import printable
+from matriarch.decide.recover.advice import after_stop
 from matriarch.decide.recover.outcome import Measure, data_loss, recovery_time
 from matriarch.kube.client import Object
 
@@ -35,6 +36,14 @@ def format_outcome(journal: Journal) -> str:
     if plan.follow_up:
         parts.append(_section("Next", plan.follow_up))
     return "\n\n".join(parts)
+
+
+def format_stop(journal: Journal) -> str:
+    """Show what a plan that has not finished has changed, and what to do next."""
+    finished = journal.plan.steps[: len(journal.results)]
+    changes = [step.describe() for step in finished] or ["No step has finished."]
+    next_steps = after_stop(journal.plan, len(finished), has_failed=bool(journal.failure))
+    return f"\n{_section('Done so far', changes)}\n\n{_section('Next', next_steps)}"
 
 
 def to_document(journal: Journal) -> Object:

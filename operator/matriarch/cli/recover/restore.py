@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
+from typing import Any
 
 from matriarch.cli.kubernetes.backups import wait_for
 from matriarch.cli.kubernetes.cluster import API, condition, is_true
@@ -10,34 +12,55 @@ from matriarch.cli.kubernetes.superuser import superuser_session
 from matriarch.cli.recover.context import Context, StepFailed, done
 from matriarch.common.console import note, printable
 from matriarch.common.errors import Unavailable
+from matriarch.common.reasons import Reason
+from matriarch.decide.backup.proof import LOSS_REASONS
 from matriarch.decide.recover.outcome import StepResult, restore_loss
 from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.insights.postgresql.relation_check import check_relations
 from matriarch.kube.client import Object
 from matriarch.sql.sessions import Connection
 
+_NOT_IN_STORE = LOSS_REASONS | {Reason.TARGET_TOO_EARLY, Reason.TARGET_TOO_LATE}  # The latter: without its WAL.
 _PROGRESS_SECONDS = 10.0
 _DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 AND datname <> 'template1'"
 
 
-def restore_manifest(namespace: str, step: RecoveryStep) -> Object:
-    metadata = {"name": step.details["name"], "namespace": namespace}
-    return {"apiVersion": API, "kind": "Restore", "metadata": metadata, "spec": step.details["spec"]}
+def restore_manifest(namespace: str, details: Mapping[str, Any]) -> Object:
+    metadata = {"name": details["name"], "namespace": namespace, "annotations": details.get("annotations", {})}
+    return {"apiVersion": API, "kind": "Restore", "metadata": metadata, "spec": details["spec"]}
 
 
 async def restore(context: Context, step: RecoveryStep) -> StepResult:
-    kube = context.kube
-    name = step.details["name"]
-    existing = await kube.get("Restore", context.namespace, name)
-    existing = await wait_for(
-        kube, existing or await kube.create(restore_manifest(context.namespace, step)), context.timeout
-    )
-    if is_true(existing, "Failed"):
-        failure = condition(existing, "Failed")
+    details = step.details
+    finished = await _run_restore(context, details)
+    if "fallback" in details and await _may_fall_back(context, finished, details["fallback"]["name"]):
+        note(printable(f"  {condition(finished, 'Failed').get('message')}"))
+        details = details["fallback"]
+        note(printable(f"  reading the bucket as it was at {details['spec']['source']['store']['asOf']}"))
+        finished = await _run_restore(context, details)
+    name = details["name"]
+    if is_true(finished, "Failed"):
+        failure = condition(finished, "Failed")
         raise StepFailed(f"Restore {name} failed: {failure.get('message')}", reason=failure.get("reason", "Failed"))
     return done(
-        f"Restore {name}: {condition(existing, 'Complete').get('message')}", loss_seconds=restore_loss(existing)
+        f"Restore {name}: {condition(finished, 'Complete').get('message')}", loss_seconds=restore_loss(finished)
     )
+
+
+async def _run_restore(context: Context, details: Mapping[str, Any]) -> Object:
+    kube = context.kube
+    existing = await kube.get("Restore", context.namespace, details["name"])
+    created = existing or await kube.create(restore_manifest(context.namespace, details))
+    return await wait_for(kube, created, context.timeout)
+
+
+async def _may_fall_back(context: Context, first: Object, second_name: str) -> bool:
+    """Return whether the first Restore has met a loss before it created the cluster, whose name the second needs."""
+    if not is_true(first, "Failed") or condition(first, "Failed").get("reason") not in _NOT_IN_STORE:
+        return False
+    kube = context.kube
+    has_begun = await kube.get("Restore", context.namespace, second_name) is not None
+    return has_begun or await kube.get("DatabaseCluster", context.namespace, first["spec"]["target"]["cluster"]) is None
 
 
 async def verify(context: Context, step: RecoveryStep) -> StepResult:

@@ -88,6 +88,9 @@ def run_procedure(
 
     try:
         _call(execute, options, interrupted=_CONTINUE)
+    except BaseException:
+        note(output.format_stop(journal))
+        raise
     finally:
         if options.as_json:
             show_json(output.to_document(journal))
@@ -140,4 +143,4 @@ async def run_steps(context: Context, journal: Journal) -> None:
 
 async def _validate_restore(context: Context, step: RecoveryStep) -> None:
     if await context.kube.get("Restore", context.namespace, step.details["name"]) is None:
-        await context.kube.create(restore.restore_manifest(context.namespace, step), dry_run=True, strict=True)
+        await context.kube.create(restore.restore_manifest(context.namespace, step.details), dry_run=True, strict=True)

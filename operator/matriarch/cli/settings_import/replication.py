@@ -114,7 +114,11 @@ def _members(mode: str, settings: Settings) -> Object:
     resolution = settings.text("REPLICATION_CONFLICT_RESOLUTION", "last-write-wins")
     if _keyword(resolution) != "last-write-wins":
         raise bad_value(f"REPLICATION_CONFLICT_RESOLUTION must be last-write-wins, not {quoted(resolution)}.")
-    return {"multiPrimary": {"writers": max(count, 2), "conflictResolution": "last-write-wins"}}
+    notes.defaulted.append(
+        "homeWriter is w1, because a table with a second unique key accepts writes on one writer only. Connect the "
+        "application to the Service CLUSTER-home, and give each writer a replica (docs/advanced/writers.md)."
+    )
+    return {"multiPrimary": {"writers": max(count, 2), "conflictResolution": "last-write-wins", "homeWriter": "w1"}}
 
 
 def _parse_nodes(text: str) -> list[Object]:

@@ -81,14 +81,16 @@ async def ensure(env: Env, context: BackupContext) -> bool:
     if replacement is not None and _needs_backup(context, replacement):
         method = replacement.method
         series = _series(context, replacement.since)
+        attempts = _attempts(context, series)
     elif (problem := archive_problem(context)) is not None and _may_replace_base(context):
         method = "physical"
         series = _series(context, problem)
+        attempts = _attempts(context, series, are_lost=True)  # A good one would have ended the problem.
     else:
         return False
     if any(_serves(context, backup, method) for backup in parse_backups(context.open)):
         return False
-    if (number := next_attempt(_attempts(context, series), context.now)) is None:
+    if (number := next_attempt(attempts, context.now)) is None:
         return False
     name = f"{context.name}-base-{series}-{number}"
     return await _create(env, context, backup_manifest(context, name, method, attempt=f"{series}-{number}"))
@@ -214,13 +216,15 @@ def _may_replace_base(context: BackupContext) -> bool:
     return archive is not None and bases is not None and archive.place == bases["place"]
 
 
-def _attempts(context: BackupContext, series: str) -> list[Attempt]:
+def _attempts(context: BackupContext, series: str, *, are_lost: bool = False) -> list[Attempt]:
     attempts = []
     for backup in context.records:
         number = annotations_of(backup.resource).get(ATTEMPT, "").removeprefix(f"{series}-")
         if number.isdecimal():
             failed_at = backup.finished_at if backup.phase == Phase.FAILED else None
-            attempts.append(Attempt(number=int(number), failed_at=failed_at))
+            is_lost = are_lost and (backup.is_good or backup.is_unrestorable)
+            lost_since = backup.finished_at if is_lost else None
+            attempts.append(Attempt(number=int(number), failed_at=failed_at, lost_since=lost_since))
     return attempts
 
 

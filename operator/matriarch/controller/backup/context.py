@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
@@ -66,6 +66,8 @@ class BackupContext:
 
     The physical backups to which Migrations would roll back are included.
     """
+    failed_restores: tuple[Object, ...] = ()
+    """Those that read the backups of this cluster, whatever their target."""
     choosing: str = ""
     """The name of a Restore that has not yet determined which backup it reads."""
     has_live_restore: bool = False
@@ -153,8 +155,21 @@ async def gather(namespace: str, name: str, env: Env) -> BackupContext:
         schedules=tuple(s for s in schedules if s["spec"]["cluster"] == name),
         proven=tuple(sorted(verified_backup_ids(parse_backups(ours), restores, schedules))),
         read=(*needed_by_restores(ours, restores), *rollback_backups(migrations, ours)),
+        failed_restores=tuple(_failed_restores(name, restores, ours, schedules)),
         choosing=next((r["metadata"]["name"] for r in restores if is_choosing(r, now)), ""),
     )
+
+
+def _failed_restores(
+    cluster: str, restores: Iterable[Object], backups: Iterable[Object], schedules: Iterable[Object]
+) -> Iterator[Object]:
+    own_sources = {("backup", backup["metadata"]["name"]) for backup in backups}
+    own_sources |= {("schedule", s["metadata"]["name"]) for s in schedules if s["spec"]["cluster"] == cluster}
+    for restore in restores:
+        sources = {(kind, source.get("name")) for kind, source in restore["spec"]["source"].items()}
+        is_own = bool(sources & own_sources) or restore["spec"]["target"]["cluster"] == cluster
+        if is_own and status_of(restore).get("phase") == Phase.FAILED:
+            yield restore
 
 
 def _is_of_other_data(backup: BackupRecord, created_at: datetime | None, folder: str | None) -> bool:

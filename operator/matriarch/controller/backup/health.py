@@ -33,15 +33,16 @@ from matriarch.decide.backup import encryption
 from matriarch.decide.backup.emptied import Emptying
 from matriarch.decide.backup.emptied_cluster import current_emptying
 from matriarch.decide.backup.health import OVERDUE_AFTER, STORE_INACCESSIBLE, HealthFacts, backup_health, newest
+from matriarch.decide.backup.proof import condemns_backups
 from matriarch.decide.backup.record import (
     BackupRecord,
     newest_backup,
 )
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.health.cluster import member_backup_fault
+from matriarch.decide.health.cluster import member_backup_fault, recoverable_until
 from matriarch.decide.jobs import REQUEUE_DELAY, Phase
-from matriarch.decide.objects import condition_of, rfc3339, status_of, status_time, without_none
+from matriarch.decide.objects import condition_of, parse_time, rfc3339, status_of, status_time, without_none
 from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 from matriarch.resources.members import members
@@ -89,6 +90,9 @@ async def report(env: Env, context: BackupContext) -> None:
     maintenance = await store_maintenance.maintain_stores(env, with_data)
     member_clusters = await _read_members(env, context)
     healthy = _healthy_condition(context, _store_problem(context, maintenance.stores, member_clusters))
+    fault = status_of(cluster).get("recoveryFault")
+    if healthy.status != "False" and fault and condemns_backups(fault):
+        healthy = Condition(ConditionType.BACKUP_HEALTHY, "False", fault["reason"], fault["message"])
     if keys.obstacle is not None:
         healthy = Condition(ConditionType.BACKUP_HEALTHY, "False", keys.obstacle.reason, keys.obstacle.message)
     if healthy.status != "False":
@@ -126,26 +130,41 @@ async def report(env: Env, context: BackupContext) -> None:
         ),
         **aims.figures,
     }
+    gauges = METRICS.clusters[context.namespace, context.name]
+    until = recoverable_until(_as_reported(cluster, summary, desired))
     if context.hibernates:  # no backup is due, so the age of the last one must not raise an alert
-        METRICS.clusters[context.namespace, context.name].pop("matriarch_backup_last_success_timestamp_seconds", None)
+        gauges.pop("matriarch_backup_last_success_timestamp_seconds", None)
+    elif until is not None:
+        gauges["matriarch_rpo_exposure_seconds"] = max((context.now - until).total_seconds(), 0.0)
     try:
         if not await report_part(env, cluster, MANAGER, TYPES, desired, backup=summary, objectives=aims.status):
             return
     except NotFound:
         return  # the cluster was deleted meanwhile
     had_key = condition_of(cluster, "BackupHealthy").get("reason") not in (encryption.KEY_MISSING, "MissingSecret")
-    was_unsaved = encryption.has_only_key(cluster)
-    is_unsaved = any(condition.reason == encryption.NOT_SAVED for condition in keys.conditions)
-    has_key_changed = had_key != (keys.obstacle is None) or was_unsaved != is_unsaved
-    if has_key_changed or any(
-        summary.get(key) != (current_status.get("backup") or {}).get(key)
-        for key in ("archive", "bases", "coveredUntil")
+    has_key_changed = had_key != (keys.obstacle is None)
+    has_point_changed = (until is None) != (current_status.get("recoverableUntil") is None)
+    if (
+        has_key_changed
+        or has_point_changed
+        or any(
+            summary.get(key) != (current_status.get("backup") or {}).get(key)
+            for key in ("archive", "bases", "coveredUntil")
+        )
     ):
         # The first backup waits for the instances to archive, the archive for its key, and the recovery window and
         # point for a backup.
         env.enqueue("DatabaseCluster", context.namespace, context.name)
     if maintenance.has_result:  # the conditions above do not reflect it yet
         env.enqueue(OF_CLUSTER, context.namespace, context.name)
+
+
+def _as_reported(cluster: Object, summary: Object, desired: Iterable[Condition]) -> Object:
+    """Return the cluster with the status that this reconcile writes."""
+    status = status_of(cluster)
+    conditions = [condition for condition in status.get("conditions") or () if condition["type"] not in TYPES]
+    conditions += [{"type": each.type, "status": each.status, "reason": each.reason} for each in desired]
+    return {**cluster, "status": {**status, "backup": summary, "conditions": conditions}}
 
 
 async def _read_members(env: Env, context: BackupContext) -> list[Object]:
@@ -189,7 +208,7 @@ def _healthy_condition(context: BackupContext, store_problem: str | None = None)
         HealthFacts(
             configured=cluster_store_location(context, None) is not None,
             now=context.now,
-            last_success=complete.finished_at if complete else None,
+            last_success=complete.finished_at if complete else _newest_base(context),
             last_failure=failed.finished_at if failed else None,
             is_failure_last_in_its_store=unrepaired is not None,
             last_failure_name=failed.name if failed else "",
@@ -210,6 +229,12 @@ def _healthy_condition(context: BackupContext, store_problem: str | None = None)
         )
     )
     return Condition(ConditionType.BACKUP_HEALTHY, status, reason, message)
+
+
+def _newest_base(context: BackupContext) -> datetime | None:
+    """The store keeps its backups when their resources are deleted."""
+    bases = (archive_bases.find(context) or {}).get("backups") or ()
+    return newest(parse_time(base["finishedAt"]) for base in bases)
 
 
 def _failure_in_one_store(context: BackupContext) -> BackupRecord | None:

@@ -11,9 +11,8 @@ from matriarch.api.cluster.objectives import seconds
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext, shipped_until, stores_with_losses
 from matriarch.controller.schedule.drill_status import latest
-from matriarch.decide.backup.encryption import has_only_key
-from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives, exposure
-from matriarch.decide.backup.recovery_point import covering_backup
+from matriarch.decide.backup.objectives import Compliance, DrillMeasurement, ObjectiveFacts, check_objectives
+from matriarch.decide.backup.recovery_point import covering_backup, obstacle
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
@@ -31,18 +30,16 @@ class ObjectivesStatus:
 
 
 def evaluate_objectives(context: BackupContext, facts: ObjectiveFacts | None = None) -> ObjectivesStatus:
-    """Evaluate the objectives. Pure. A cluster without objectives gets only the RPO exposure metric."""
+    """Evaluate the objectives. Pure."""
     if context.hibernates:  # nothing is written, so the age of the backups measures no risk
         return ObjectivesStatus((), None, {})
     facts = facts or objective_facts(context)
     rpo = facts.rpo
     rto = facts.rto
-    lost = exposure(facts)
-    gauges = {} if lost is None else {"matriarch_rpo_exposure_seconds": lost}
     if rpo is None and rto is None:
-        return ObjectivesStatus((), None, gauges)
+        return ObjectivesStatus((), None, {})
     compliance = check_objectives(facts)
-    gauges["matriarch_objectives_missed"] = float(compliance.status == "False")
+    gauges = {"matriarch_objectives_missed": float(compliance.status == "False")}
     if rpo is not None:
         gauges["matriarch_objective_rpo_seconds"] = float(rpo)
     if rto is not None:
@@ -94,7 +91,7 @@ def objective_facts(context: BackupContext) -> ObjectiveFacts:
         schedule=_first_name(context.schedules),
         drill_schedule=_first_name(schedules_with_drills),
         shipped_until=shipped_until(context),
-        has_only_key=has_only_key(context.cluster_object),
+        obstacle=obstacle(status_of(context.cluster_object)),
     )
 
 

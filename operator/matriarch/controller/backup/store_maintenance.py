@@ -12,6 +12,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
+from datetime import datetime
 from typing import Any
 
 from matriarch.api.backup.spec import Backup
@@ -37,12 +38,14 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.jobs.template import identity, job_template
 from matriarch.decide.backup.health import newest
-from matriarch.decide.backup.store_maintenance import LastRun, MaintenanceFacts, due, is_change_due
+from matriarch.decide.backup.proof import LOSS_REASONS
+from matriarch.decide.backup.store_maintenance import LastRun, MaintenanceFacts, due, is_change_due, is_loss_unchecked
 from matriarch.decide.conditions import Condition
 from matriarch.decide.jobs import Phase
-from matriarch.decide.objects import parse_time, rfc3339, status_of
+from matriarch.decide.objects import parse_time, rfc3339, status_of, status_time
 from matriarch.jobs import spec as job_spec
 from matriarch.jobs.shipping_spec import DEFAULT_RECOVERY_WINDOW_DAYS
+from matriarch.kube.client import Object
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
 
@@ -115,9 +118,11 @@ async def _maintain_store(
                 entry["finishedAt"] = rfc3339(context.now)
     if _has_backup_since_check(entry, backups):
         entry.pop("accessError", None)
-    if not due(_facts(context, store, entry, backups)):
+    facts = _facts(context, store, entry, backups)
+    if not due(facts):
         return entry
 
+    is_urgent = checks_change or is_loss_unchecked(facts)
     entry.pop("changedAt", None)
     if checks_change:
         await prepare(env, context, location)
@@ -126,7 +131,7 @@ async def _maintain_store(
         if problem := for_restores or await backup_store.missing_prerequisite(env.kube, context.namespace, location):
             entry["startedAt"] = rfc3339(context.now)
             return store_status.failed(entry, problem, context.now, no_access=bool(for_restores))
-    return await _start(env, context, location, entry, backups, may_delete=not (checks_change and _busy(context)))
+    return await _start(env, context, location, entry, backups, may_delete=not (is_urgent and _busy(context)))
 
 
 def _has_backup_since_check(entry: Mapping[str, Any], backups: list[Backup]) -> bool:
@@ -158,8 +163,24 @@ def _facts(
         restores_or_deletes=_restores_or_deletes(context),
         changed=parse_time(entry.get("changedAt")),
         asked=_is_loss_accepted(context, entry) or entry.get("pinsRevision") != _pins_revision(context),
+        loss_met_at=_loss_met_at(context, store),
         last=last,
     )
+
+
+def _loss_met_at(context: BackupContext, store: BackupStore) -> datetime | None:
+    """A Restore or a drill does not record which store it read, so its failure counts for all."""
+    times = [status_time(restore, "finishedAt") for restore in context.failed_restores if _has_met_loss(restore)]
+    for schedule in context.schedules:
+        drills = status_of(schedule).get("drills") or ()
+        times += [parse_time(drill["finishedAt"]) for drill in drills if drill["reason"] in LOSS_REASONS]
+    if _archives_to(context, store):
+        times.append(parse_time(status_of(context.cluster_object).get("recoveryFault", {}).get("since")))
+    return newest(times)
+
+
+def _has_met_loss(restore: Object) -> bool:
+    return status_of(restore).get("error", {}).get("reason") in LOSS_REASONS
 
 
 def _pins_revision(context: BackupContext) -> str | None:

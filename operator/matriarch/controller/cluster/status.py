@@ -10,7 +10,7 @@ import json
 import zlib
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -22,6 +22,7 @@ from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.controller.writes import apply_status, record_health_changes
 from matriarch.decide.backup import archive_health, recoverable, recovery_point
+from matriarch.decide.backup.proof import Proof, next_fault
 from matriarch.decide.cluster import upgrade
 from matriarch.decide.cluster.actions import Plan
 from matriarch.decide.cluster.assessment import describe
@@ -40,6 +41,8 @@ from matriarch.kube.client import Object
 from matriarch.kube.errors import NotFound
 from matriarch.resources import names
 from matriarch.resources.archive import keys as archive_keys
+
+T = TypeVar("T")
 
 _OTHERS = frozenset({"autoscaling", "backup", "bootstrap", "comparison", "majorUpgrade", "objectives", "restorePoints"})
 """The fields of other field managers."""
@@ -141,7 +144,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
         i for i in facts.instances if i.pod is not None or i.claim is not None or i.name in blueprint.instances
     ]
     primary_status = view.answers.get(facts.holder or "")
-    continuous = _continuous_wal(primary_status)
+    continuous = _from_archiver(primary_status, "continuous", recoverable.ContinuousWal)
     own_conditions = [*_conditions(facts, verdict, memory, view.now), *filter(None, [view.certificate_condition])]
     own_conditions = unavailable_while_empty(blueprint.cluster, own_conditions)
     site = lease.site if lease is not None else None
@@ -164,7 +167,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
         "replica": _replica(facts),
         "demotionToken": site.demoted if site is not None and site.demoted else None,
         "walArchive": _wal_archive(facts, continuous),
-        **_recovery(view, before, continuous),
+        **_recovery(view, before, continuous, _from_archiver(primary_status, "proof", Proof)),
         "archiveKeys": [key.model_dump(by_alias=True, exclude_none=True) for key in archive_keys(blueprint)] or None,
         "systemIdentifier": memory.system_identifier or None,
         "timeline": (primary_status or {}).get("timeline"),
@@ -248,22 +251,28 @@ def _replica(facts: ClusterSnapshot) -> Object | None:
     return without_none(fields) or None
 
 
-def _continuous_wal(response: Mapping[str, Any] | None) -> recoverable.ContinuousWal | None:
+def _from_archiver(response: Mapping[str, Any] | None, key: str, kind: type[T]) -> T | None:
     try:
-        report = ((response or {}).get("archive") or {}).get("continuous")
-        return msgspec.convert(report, recoverable.ContinuousWal) if report else None
+        report = ((response or {}).get("archive") or {}).get(key)
+        return msgspec.convert(report, kind) if report else None
     except ValueError:  # from an agent of another version
         return None
 
 
-def _recovery(view: ClusterView, before: Object, continuous: recoverable.ContinuousWal | None) -> Object:
+def _recovery(
+    view: ClusterView, before: Object, continuous: recoverable.ContinuousWal | None, proof: Proof | None
+) -> Object:
     backup = view.blueprint.cluster.status.backup
     bases = backup.bases.model_dump(by_alias=True) if backup is not None and backup.bases is not None else None
-    window = recoverable.next_window(before.get("recoveryWindow"), bases, continuous)
+    fault = next_fault(before.get("recoveryFault"), bases, proof)
+    # The earlier window would otherwise stay, although it reaches past the loss.
+    window = None if fault else recoverable.next_window(before.get("recoveryWindow"), bases, continuous)
+    until = window["until"] if window else None
     return {
-        "recoverableUntil": recovery_point.of_cluster(before, window["until"] if window else None),
+        "recoverableUntil": recovery_point.of_cluster({**before, "recoveryFault": fault}, until),
         "recoveryWindow": window,
         "recoveryGap": recoverable.next_gap(before.get("recoveryGap"), bases, continuous, view.now),
+        "recoveryFault": fault,
     }
 
 

@@ -15,7 +15,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.restore.jobs import RestoreJobs
-from matriarch.controller.restore.source import cluster_of_schedule, source_of, taken_before
+from matriarch.controller.restore.source import cluster_of_schedule, has_archive_bases, source_of, taken_before
 from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.choice import SourceCluster, choose_latest
 from matriarch.decide.backup.record import parse_backups
@@ -58,7 +58,10 @@ async def _from_backups(env: Env, restore: Restore, schedule: str) -> ResolvedSo
     if isinstance(cluster, Verdict):
         return cluster
     backups = parse_backups(await backups_of(env.kube, namespace, cluster))
-    present = SourceCluster.parse(await env.kube.get("DatabaseCluster", namespace, cluster))
+    live = await env.kube.get("DatabaseCluster", namespace, cluster)
+    if has_archive_bases(live) and not any(backup.is_complete for backup in backups):
+        return ResolvedSource(replays=True)
+    present = SourceCluster.parse(live)
     try:
         choice = choose_latest(taken_before(restore, backups), present, history=backups)
     except Refused as refusal:

@@ -44,6 +44,8 @@ async def _ask(env: Env, restore: Restore, source: RestoreSourceState) -> Source
     now = env.now()
     if desired is None or desired.to == "immediate" or source.cluster is None or source.place is None:
         return None
+    if source.place.as_of is not None:  # An earlier state of the bucket never gets the newest WAL.
+        return None
     moment = datetime.fromisoformat(desired.time) if desired.time is not None else None
     if moment is not None and moment > now:
         return None

@@ -13,6 +13,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.restore import Restore
 from matriarch.common.errors import Refused
 from matriarch.controller.backup import auto_archive
+from matriarch.controller.backup.context import cluster_store_location, gather
 from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import (
     StoreLocation,
@@ -22,6 +23,7 @@ from matriarch.controller.backup.store import (
     with_archive_keys,
 )
 from matriarch.controller.env import Env
+from matriarch.controller.jobs.template import identity
 from matriarch.controller.sqlite.shipping import shipping_location
 from matriarch.decide.backup.choice import (
     DATA_REPLACED,
@@ -39,17 +41,15 @@ from matriarch.decide.backup.record import (
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import status_of
 from matriarch.decide.restore import refusals
-from matriarch.decide.restore.facts import RestoreStep, StepState
+from matriarch.decide.restore.facts import SOURCE_CLUSTER, RestoreStep, StepState
 from matriarch.decide.restore.pitr import Target
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.shipping_spec import ShippingMethod
+from matriarch.kube.client import Object
 from matriarch.kube.listing import backups_of
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
-
-SOURCE_MEMBER = "matriarch.dev/source-member"
-"""On a member's Restore from a store: a member of the source that still exists, and has its account and keys."""
 
 _FOLDER = re.compile(r"(?:(?P<namespace>[^/]+)/)?(?P<cluster>[^/]+?)-(?P<system>\d{10,20})")
 
@@ -97,8 +97,8 @@ async def source_of(restore: Restore, env: Env) -> RestoreSourceState:
     checked_folder = restore.status.checked.folder if restore.status.checked is not None else None
     folder = "/".join(part for part in ((store.cluster or "").strip("/"), checked_folder) if part)
     match = _FOLDER.fullmatch(folder)
-    member = restore.metadata.annotations.get(SOURCE_MEMBER)
-    live = await env.kube.get("DatabaseCluster", namespace, member) if member else None
+    source_name = restore.metadata.annotations.get(SOURCE_CLUSTER)
+    live = await env.kube.get("DatabaseCluster", namespace, source_name) if source_name else None
     cluster = DatabaseCluster.model_validate(live) if live is not None else None
     place = StoreLocation(
         store=source_store(store),
@@ -135,8 +135,36 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     cluster = await cluster_of_schedule(env, namespace, name)
     if isinstance(cluster, Verdict):
         return RestoreSourceState(verdict=cluster, physical=True)
-    # The schedule may have pointed at another cluster before.
-    return await _choose_scheduled(restore, name, [backup for backup in backups if backup.cluster == cluster], env)
+    backups = [backup for backup in backups if backup.cluster == cluster]  # It may have pointed at another before.
+    if (
+        not backups
+        and restore.spec.recovery_target is not None
+        and (state := await _from_archive(restore, cluster, env))
+    ):
+        return state
+    return await _choose_scheduled(restore, name, backups, env)
+
+
+async def _from_archive(restore: Restore, name: str, env: Env) -> RestoreSourceState | None:
+    """Let the Job choose among the base backups of a cluster's archive. They outlast their Backup resources."""
+    context = await gather(restore.metadata.namespace, name, env)
+    cluster = context.cluster
+    if cluster is None or not has_archive_bases(context.cluster_object) or context.archive is None:
+        return None
+    if (location := cluster_store_location(context, context.archive.name)) is None:
+        return None
+    return RestoreSourceState(
+        physical=True,
+        place=with_archive(location, cluster),
+        backup=restore.status.backup_name or "latest",
+        version=refusals.major(cluster.status.postgres_version),
+        cluster=cluster,
+        identity=identity(context),
+    )
+
+
+def has_archive_bases(cluster: Object | None) -> bool:
+    return bool(status_of(cluster).get("backup", {}).get("bases", {}).get("backups"))
 
 
 async def cluster_of_schedule(env: Env, namespace: str, name: str) -> str | Verdict:

@@ -13,6 +13,7 @@ from matriarch.controller.topology.view import TopologyView
 from matriarch.decide.backup import recovery_point
 from matriarch.decide.conditions import common_status
 from matriarch.decide.objects import parse_time, rfc3339, status_of, without_none
+from matriarch.decide.topology.links import link_condition, next_link_times
 from matriarch.decide.topology.members import role_of, serves_clients
 from matriarch.decide.topology.readiness import MemberFacts, TopologyFacts, topology_conditions
 from matriarch.decide.verdict import Readiness, Verdict
@@ -22,7 +23,16 @@ from matriarch.resources.members import home_host
 from matriarch.topology.engine import Outcome
 
 _VOLATILE = frozenset(
-    {"reportedAt", "recoverableUntil", "lsn", "lagBytes", "lagSeconds", "lagMilliseconds", "clockSkewMilliseconds"}
+    {
+        "reportedAt",
+        "recoverableUntil",
+        "archivedUntil",
+        "lsn",
+        "lagBytes",
+        "lagSeconds",
+        "lagMilliseconds",
+        "clockSkewMilliseconds",
+    }
 )
 
 
@@ -40,11 +50,16 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
         operation=journal.operation.type if journal.operation else None,
         progress=outcome.progress,
         hibernate=bool(blueprint.cluster.spec.hibernate),
+        home=journal.state.get("reportedHome"),
     )
     verdict, desired = topology_conditions(facts)
+    topology = _topology(view, journal, outcome, facts.members)
+    if view.mode != "sharded":
+        topology |= _writer_times(view, topology, facts)
+        desired += filter(None, [None if facts.hibernate else link_condition(topology, view.now)])
     status = {
         **common_status(view.resource, phase(verdict), desired, view.now),
-        **_from_members(view, facts.members),
+        **_from_members(view, facts.members, topology),
         "endpoints": {
             **({"home": home_host(blueprint.name, blueprint.namespace)} if view.multi_primary.home_writer else {}),
             "write": names.write_host(blueprint.name, blueprint.namespace),
@@ -52,7 +67,7 @@ async def report(view: TopologyView, journal: StoredJournal, outcome: Outcome, e
             "any": f"{blueprint.name}-r.{blueprint.namespace}.svc",
             "secret": blueprint.app_secret,
         },
-        "topology": _topology(view, journal, outcome, facts.members),
+        "topology": topology,
         "reportedAt": rfc3339(view.now),
     }
     reported = parse_time(before.get("reportedAt"))
@@ -73,7 +88,21 @@ def _member_facts(view: TopologyView, name: str, state: str) -> MemberFacts:
     return facts
 
 
-def _from_members(view: TopologyView, members: tuple[MemberFacts, ...]) -> Object:
+def _writer_statuses(view: TopologyView, members: tuple[MemberFacts, ...]) -> list[Object]:
+    return [status_of(view.members.get(m.name)) for m in members if m.state not in ("Joining", "Removed")]
+
+
+def _writer_times(view: TopologyView, topology: Object, facts: TopologyFacts) -> Object:
+    """Return the fields of `status.topology` that say how much a restore of one writer has."""
+    writers = _writer_statuses(view, facts.members)
+    stored_until = min((writer.get("recoverableUntil", "") for writer in writers), default=None)
+    archived_until = max((writer.get("recoveryWindow", {}).get("until", "") for writer in writers), default=None)
+    links = () if facts.hibernate else topology.get("links", ())  # Stopped writers take no writes.
+    times = next_link_times(status_of(view.resource).get("topology", {}), links, stored_until, view.now)
+    return without_none({**times, "archivedUntil": archived_until or None})
+
+
+def _from_members(view: TopologyView, members: tuple[MemberFacts, ...], topology: Object) -> Object:
     """Return the fields that an ordinary cluster has too. The instances are the coordinator's or one writer's."""
     statuses = {m.name: view.members.get(m.name, {}).get("status") or {} for m in members}
     first = statuses[members[0].name]
@@ -83,8 +112,8 @@ def _from_members(view: TopologyView, members: tuple[MemberFacts, ...]) -> Objec
     if view.mode == "sharded":
         recoverable_until = recovery_point.of_shards(status_of(view.resource))
     else:
-        writers = [statuses[m.name] for m in members if m.state not in ("Joining", "Removed")]
-        recoverable_until = recovery_point.of_writers(status_of(view.resource), writers)
+        status = {**status_of(view.resource), "topology": topology}
+        recoverable_until = recovery_point.of_writers(status, _writer_statuses(view, members))
     return without_none(
         {
             "recoverableUntil": recoverable_until,

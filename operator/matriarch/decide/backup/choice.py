@@ -17,7 +17,6 @@ from matriarch.common.reasons import Reason
 from matriarch.common.typed_time import to_rfc3339
 from matriarch.decide.backup import recovery_point
 from matriarch.decide.backup.emptied_cluster import emptying_of
-from matriarch.decide.backup.encryption import has_only_key
 from matriarch.decide.backup.record import BackupRecord, finish_order, newest_backup
 from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.objects import Manifest, condition_of, parse_time, rfc3339, status_of
@@ -68,8 +67,6 @@ class SourceCluster:
 
 
 def _is_archiving(cluster: Manifest | None) -> bool:
-    if "topology" in status_of(cluster):  # Its members archive, but no time is stated until the key is saved.
-        return has_only_key(cluster)
     return any(condition_of(cluster, kind).get("status") == "True" for kind in ("ArchivingWal", "Shipping"))
 
 

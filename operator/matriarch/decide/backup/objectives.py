@@ -61,8 +61,8 @@ class ObjectiveFacts:
     """Set for a multi-primary or sharded cluster, which has no archive of its own."""
     shipped_until: datetime | None = None
     """The time up to which a SQLite cluster's changes are in an intact store."""
-    has_only_key: bool = False
-    """Whether the backups' key would be lost together with the cluster."""
+    obstacle: str | None = None
+    """Why the stores restore nothing now. See `recovery_point.obstacle`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,7 +81,7 @@ class Compliance:
 
 
 def exposure(facts: ObjectiveFacts) -> float | None:
-    if facts.has_only_key:
+    if facts.obstacle is not None:
         return None
     if facts.of_members is not None:
         return facts.of_members.seconds
@@ -158,8 +158,8 @@ def _verdict(
 
 
 def exposure_cause(facts: ObjectiveFacts) -> str:
-    if facts.has_only_key:
-        return "the key of the backups has no copy outside this namespace; see the condition BackupKeySaved."
+    if facts.obstacle is not None:
+        return facts.obstacle
     if facts.of_members is not None:
         return facts.of_members.cause
     if facts.archive and facts.archive_works:

@@ -2,7 +2,7 @@
 
 A printer column can show only one field, so this one combines the times that other parts of the status report. They are
 in UTC and have one format, so they are compared as text. `choice.choose_latest` reads the same facts, so that a
-restore of `latest` reaches this time.
+restore of `latest` reaches this time. The sentence of `status`, the health routes and the metric use these rules too.
 """
 
 from __future__ import annotations
@@ -11,9 +11,18 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
 from matriarch.decide.backup.encryption import has_only_key
+from matriarch.decide.backup.proof import condemns_backups
 from matriarch.decide.backup.record import BackupRecord, finish_order
+from matriarch.decide.backup.recoverable import archive_store
+from matriarch.decide.objects import condition_of, parse_time, rfc3339
+from matriarch.decide.topology.links import MAX_LINK_LAG
 
 Status = Mapping[str, Any]
+
+_UNREADABLE_STORE = frozenset({
+    "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured", "StoreInaccessible",
+    "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",
+})  # fmt: skip
 
 
 def covering_backup(backups: Iterable[BackupRecord], lost_stores: Collection[str]) -> BackupRecord | None:
@@ -34,8 +43,8 @@ def end_of_changes(status: Status) -> str | None:
     """Return the time up to which a cluster's status reports that its changes are stored continuously."""
     if "restorePoints" in status:
         until = status["restorePoints"].get("coveredUntil")
-    elif "topology" in status:  # Only the members have the times of their archives.
-        until = status.get("recoverableUntil")
+    elif "topology" in status:
+        until = status["topology"].get("archivedUntil")
     elif "sqlite" in status:
         until = status["sqlite"].get("shipping", {}).get("shippedUntil")
     else:
@@ -48,11 +57,33 @@ def latest(backed_up_until: str | None, continuous_until: str | None) -> str | N
     return max(filter(None, (backed_up_until, continuous_until)), default=None)
 
 
+def obstacle(status: Status) -> str | None:
+    """Return why the stores restore nothing now, whatever they hold, as the end of a sentence."""
+    cluster = {"status": status}
+    backup = status.get("backup") or {}
+    stores = backup.get("stores") or ()
+    if has_only_key(cluster):
+        return "the key of the backups has no copy outside this namespace; see the condition BackupKeySaved."
+    if condition_of(cluster, "BackupKeysPresent").get("reason") == "KeyGone" and "keyId" not in backup:
+        return "the key of the backups is gone; see the condition BackupKeysPresent."
+    # With several stores, the one that BackupHealthy names may not hold the newest backup.
+    for kind in ("ArchivingWal", "Shipping") if len(stores) > 1 else ("BackupHealthy", "ArchivingWal", "Shipping"):
+        if condition_of(cluster, kind).get("reason") in _UNREADABLE_STORE:
+            return f"the store cannot be read; see the condition {kind}."
+    if any(store.get("accessError") for store in stores if store["name"] == backup.get("store")):
+        return "the last check could not read the store."  # BackupHealthy may report a failed backup instead.
+    if condemns_backups(status.get("recoveryFault")) and backup.get("store") in (None, archive_store(status)):
+        return "the newest base backup is missing or unreadable; see the condition BackupHealthy."
+    return None
+
+
 def of_cluster(status: Status, continuous_until: str | None) -> str | None:
-    """Stores whose only key would be lost with the cluster's namespace can restore nothing alone."""
-    if has_only_key({"status": status}):
+    if obstacle(status) is not None:
         return None
-    return latest(status.get("backup", {}).get("coveredUntil"), continuous_until)
+    until = latest(status.get("backup", {}).get("coveredUntil"), continuous_until)
+    # A restore reads one writer, which has the writes of the others only up to then.
+    behind_since = status.get("topology", {}).get("linksBehindSince")
+    return min(until, behind_since) if until and behind_since else until
 
 
 def of_shards(status: Status) -> str | None:
@@ -62,5 +93,5 @@ def of_shards(status: Status) -> str | None:
 
 def of_writers(status: Status, writers: Iterable[Status]) -> str | None:
     """The writer whose archive is furthest behind may have writes that no other writer has received."""
-    oldest = min((writer.get("recoverableUntil", "") for writer in writers), default=None)
-    return of_cluster(status, oldest)
+    oldest = parse_time(min((writer.get("recoverableUntil", "") for writer in writers), default=None))
+    return of_cluster(status, rfc3339(oldest - MAX_LINK_LAG) if oldest else None)

@@ -4,7 +4,8 @@ The Job runs after each backup, again when the WAL that it marked may be deleted
 run alongside a backup, a restore or another deletion, unless those have blocked it for two days. It then only checks
 the store, and reports what keeps it from deleting.
 
-A change to the store's settings or Secrets is checked after a minute, even during a backup or after failures. Pure.
+A change to the store's settings or Secrets is checked after a minute, even during a backup or after failures. So is
+the store at once when something has met a loss in it. Pure.
 """
 
 from __future__ import annotations
@@ -61,6 +62,8 @@ class MaintenanceFacts:
     """When a change to the store's settings or Secrets was noticed, if no run has started since."""
     asked: bool = False
     """Whether a user made a request that only a new run can act on."""
+    loss_met_at: datetime | None = None
+    """When the primary, a Restore or a drill last found something missing or unreadable."""
     last: LastRun | None = None
 
 
@@ -83,6 +86,13 @@ def is_change_due(facts: MaintenanceFacts) -> bool:
     return facts.changed is not None and not _is_changing(facts) and not facts.restores_or_deletes
 
 
+def is_loss_unchecked(facts: MaintenanceFacts) -> bool:
+    """Return whether a loss was met after the last run began. A long backup does not delay that check."""
+    if facts.last is None or facts.loss_met_at is None or facts.restores_or_deletes:
+        return False
+    return facts.last.started < facts.loss_met_at <= facts.now
+
+
 def due(facts: MaintenanceFacts) -> bool:
     """Return whether to create a maintenance Job now."""
     last = facts.last
@@ -90,7 +100,7 @@ def due(facts: MaintenanceFacts) -> bool:
         return (facts.filled and not facts.busy) or is_change_due(facts)
     if last.finished is None or _is_changing(facts):
         return False
-    if is_change_due(facts):
+    if is_change_due(facts) or is_loss_unchecked(facts):
         return True
     if facts.busy and facts.now - last.finished < OVERDUE_AFTER:
         return False

@@ -15,7 +15,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.backup.encryption import NOT_SAVED
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.health.rules import RULES, rule_for
+from matriarch.decide.health.rules import CLUSTER_STEPS, RULES, rule_for
 from matriarch.decide.objects import rfc3339
 from matriarch.reports.health import Assessment, Problem
 
@@ -46,13 +46,15 @@ class HealthFacts:
     is_continuous: bool = False
     """Whether the changes between two backups are meant to be stored too."""
     restore_proved_at: datetime | None = None
+    store_checked_at: datetime | None = None
+    """Set if nothing watches the store between two checks."""
 
 
 def assess(facts: HealthFacts) -> Assessment:
     found = find_problems([*facts.conditions, *node_conditions(facts.nodes)], facts.cluster)
     until = facts.recoverable_until
     return Assessment(
-        summary=f"{_describe_loss(facts)} {_describe_proof(facts)}",
+        summary=f"{_describe_loss(facts)} {_describe_proof(facts)}{_describe_check(facts)}",
         recoverable_until=rfc3339(until),
         loss_seconds=_age(until, facts.now) if until else None,
         restore_proved_at=rfc3339(facts.restore_proved_at),
@@ -67,13 +69,14 @@ def find_problems(conditions: Iterable[Condition], cluster: str | None = None) -
     for condition in conditions:
         if (rule := rule_for(condition.type, condition.status, condition.reason)) is None:
             continue
+        next_step = CLUSTER_STEPS.get(condition.reason, rule.next_step) if cluster else rule.next_step
         problem = Problem(
             severity=rule.severity,
             area=rule.area,
             type=str(condition.type),
             reason=condition.reason,
             message=condition.message or condition.reason,
-            next_step=rule.next_step.format(name=f" {cluster}" if cluster else ""),
+            next_step=next_step.format(name=f" {cluster}" if cluster else ""),
         )
         problems.append(problem)
     problems.sort(key=lambda problem: (problem.severity != "critical", _ORDER.get(problem.type, len(_ORDER))))
@@ -120,6 +123,12 @@ def _describe_proof(facts: HealthFacts) -> str:
     if facts.restore_proved_at is None:
         return "No drill has proved a restore yet."
     return f"A restore was last proved {_period(_age(facts.restore_proved_at, facts.now))} ago."
+
+
+def _describe_check(facts: HealthFacts) -> str:
+    if facts.store_checked_at is None or facts.recoverable_until is None:
+        return ""
+    return f" The store was last checked {_period(_age(facts.store_checked_at, facts.now))} ago."
 
 
 def _age(time: datetime, now: datetime) -> int:

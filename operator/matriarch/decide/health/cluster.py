@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from matriarch.decide.backup import recovery_point
-from matriarch.decide.backup.encryption import has_only_key
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, Node, assess, find_problems
@@ -21,10 +20,6 @@ from matriarch.reports.health import Assessment
 NEXT_RUN_GRACE = timedelta(minutes=15)
 """How far the next scheduled run may be in the past. The operator advances it whenever it starts a run."""
 
-_UNREADABLE_STORE = frozenset({
-    "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured", "StoreInaccessible",
-    "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",
-})  # fmt: skip
 _NOT_REPORTED = Condition(ConditionType.READY, "False", "NotReported", "The operator has not reported a state yet.")
 _MEMBER_BACKUP_TYPES = ("ArchivingWal", "WalContinuous", "StoreIntact")
 _NOT_CONTINUOUS = ("NotEnabled", "ArchiveGivenUp")
@@ -36,12 +31,18 @@ def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
     is_sqlite = cluster.get("spec", {}).get("engine") == "sqlite"  # Available describes its only instance.
     facts = HealthFacts(
         now=now,
-        conditions=(*conditions, *_missed_run(parse_time(backup.get("nextRun")), now), *held_jobs(cluster)),
+        conditions=(
+            *conditions,
+            *_missed_run(parse_time(backup.get("nextRun")), now),
+            *_missing_schedule(cluster),
+            *held_jobs(cluster),
+        ),
         nodes=() if is_sqlite else nodes_of(cluster),
         cluster=cluster["metadata"]["name"],
-        recoverable_until=_recoverable_until(cluster),
+        recoverable_until=recoverable_until(cluster),
         is_continuous=_is_continuous(cluster),
         restore_proved_at=parse_time(backup.get("restoreProvedAt")),
+        store_checked_at=None if "bases" in backup else _last_check(backup),
     )
     return assess(facts)
 
@@ -83,24 +84,24 @@ def _missed_run(next_run: datetime | None, now: datetime) -> Iterator[Condition]
         yield Condition(ConditionType.BACKUP_HEALTHY, "False", "Overdue", message)
 
 
-def _recoverable_until(cluster: Manifest) -> datetime | None:
-    """The status records what the stores hold. That counts only while they and the key can be read."""
+def _missing_schedule(cluster: Manifest) -> Iterator[Condition]:
+    is_by_hand = condition_of(cluster, "BackupHealthy").get("reason") == "BackedUpByHand"
+    if is_by_hand and not condition_of(cluster, "Hibernated"):
+        message = "No further backup is scheduled: each BackupSchedule is suspended, or there is none."
+        yield Condition(ConditionType.BACKUP_HEALTHY, "False", "NotScheduled", message)
+
+
+def _last_check(backup: Manifest) -> datetime | None:
+    """Return when a Job last checked the store that has the newest backup."""
+    stores = backup.get("stores") or ()
+    return next((parse_time(store.get("lookedAt")) for store in stores if store["name"] == backup.get("store")), None)
+
+
+def recoverable_until(cluster: Manifest) -> datetime | None:
+    """Return `status.recoverableUntil` as it will be once its reconciler has seen the newest state of the backups."""
     status = status_of(cluster)
-    backup = status.get("backup") or {}
-    if has_only_key(cluster):
-        return None
-    # With several stores, the one that BackupHealthy names may not hold the newest backup.
-    has_several_stores = len(backup.get("stores") or ()) > 1
-    for kind in ("ArchivingWal", "Shipping") if has_several_stores else ("BackupHealthy", "ArchivingWal", "Shipping"):
-        if condition_of(cluster, kind).get("reason") in _UNREADABLE_STORE:
-            return None
-    if any(store.get("accessError") for store in backup.get("stores") or () if store["name"] == backup.get("store")):
-        return None  # BackupHealthy may report a failed backup instead.
-    if condition_of(cluster, "BackupKeysPresent").get("reason") == "KeyGone" and "keyId" not in backup:
-        return None
-    # Another reconciler derives `recoverableUntil` from the backups, so it learns of a change a little later.
     continuous_until = status.get("recoverableUntil") if _is_continuous(cluster) else None
-    return parse_time(recovery_point.latest(backup.get("coveredUntil"), continuous_until))
+    return parse_time(recovery_point.of_cluster(status, continuous_until))
 
 
 def _is_continuous(cluster: Manifest) -> bool:

@@ -111,6 +111,7 @@ _SEVERITY_BY_REASON: Mapping[tuple[Type, str], Severity] = {
     (Type.VOLUMES_EXPANDED, "ExpansionFailed"): "critical",
     (Type.VOLUMES_EXPANDED, "ExpansionPending"): "info",
     (Type.BACKUP_HEALTHY, "NoBackupYet"): "warning",
+    (Type.BACKUP_HEALTHY, "NotScheduled"): "info",
     (Type.BACKUP_KEYS_PRESENT, "EarlierKeyMissing"): "warning",
     (Type.BACKUP_KEY_SAVED, "VolumeKeyNotSaved"): "info",
     (Type.STORE_INTACT, "ChangesLost"): "warning",
@@ -149,6 +150,9 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "NoStore": "Run `matriarch init`, or set BACKUP_STORE.",
     "NoBackup": "Run `matriarch backup{name}`, and schedule it.",
     "NoBackupYet": "Wait for it, or run `matriarch backup{name}`.",
+    "NotScheduled": "Create a BackupSchedule, or resume one.",
+    "BaseBackupMissing": "Find out what deleted it. The store is being checked, and a new backup follows.",
+    "ArchiveUnreadable": "Correct what the message names. It is read again within three minutes.",
     "RolledBack": "Run `matriarch backup{name}`.",
     "Overdue": "Run `matriarch backup{name}`, and check that the schedule still runs.",
     "DatabaseEmptied": "Restore the data, then run `matriarch backup{name}`. Otherwise this is reported for a week.",
@@ -160,7 +164,7 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "AlreadyRunning": "Run only one `matriarch serve --continuous` for this file.",
     "WalModeRequired": "Switch the database to WAL mode with `PRAGMA journal_mode = WAL`.",
     "TablespaceExists": "Move its tables and indexes to pg_default, and drop it.",
-    "WalGap": "Wait for the base backup that the operator or a running `matriarch serve --continuous` takes.",
+    "WalGap": "Wait for the base backup that a running `matriarch serve --continuous` takes.",
     "EarlierGap": "Find out what caused the gap. It is reported until it has left the retention period.",
     "StoreInaccessible": "Correct the store's settings or its Secret. It is then checked again.",
     "StaleDatabase": "Let Matriarch and the application use the same database, then run `matriarch backup`.",
@@ -185,7 +189,15 @@ _OTHER_STEPS: Mapping[str, str] = {
     "ExpansionFailed": "Raise the provider's quota or wait for its rate limit; see the PVC.",
     "ExpansionPending": "If this lasts, read the PVC's events. Some volumes grow only on a restart.",
     "TooFewReplicas": "Commits wait until enough synchronous replicas are back.",
+    "LinkDown": "Bring the writer back, or read the conflict in the log of the link's target.",
+    "HomeUnavailable": "Bring that writer back. If its data is gone for good, delete its DatabaseCluster and volumes.",
 }
+CLUSTER_STEPS: Mapping[str, str] = {
+    "WalGap": "Wait for the base backup that the operator takes, or run `matriarch backup{name} --method physical`.",
+    "NotConnected": "Read the events of its Pod, and the instance's log.",
+    "OnlyLocal": "Add a bucket to spec.backup.stores.",
+}
+"""By reason, the next steps that differ in Kubernetes."""
 
 
 def rule_for(kind: Type, status: str, reason: str) -> Rule | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from matriarch.decide.recover.steps import Plan
+from matriarch.decide.recover.steps import Action, Plan
 
 
 def after_copy(copy: str, *, sqlite: bool, inherits_spec: bool) -> tuple[str, ...]:
@@ -28,6 +28,26 @@ def after_copy(copy: str, *, sqlite: bool, inherits_spec: bool) -> tuple[str, ..
         "That field cannot change, so replace those that name another cluster."
     )
     return *clients, backups, releases
+
+
+def after_stop(plan: Plan, finished: int, *, has_failed: bool) -> list[str]:
+    """`finished` is the number of steps that are done. A failed plan cannot be continued."""
+    if not has_failed:
+        advice = ["Run the same command again to continue."]
+    elif plan.steps[finished].action is Action.RESTORE and plan.steps[0].action is Action.KEEP_BACKUPS:
+        advice = [
+            "Run the command again. If the bucket has versions, add --as-of with a time before it was changed.",
+            "To read them with other credentials, or another store, add --restore-file.",
+            f"If the cluster {plan.serving_cluster} was created, delete it, or choose another name with --as.",
+        ]
+    else:
+        advice = ["Remove the cause, and run the command again for a new plan."]
+    for step in plan.steps[:finished]:
+        if step.action is Action.ISOLATE:
+            advice.append(
+                f"{step.subject} still rejects all clients. docs/backup/emergencies.md shows how to undo that."
+            )
+    return advice
 
 
 def for_restored_sqlite(plan: Plan) -> Plan:

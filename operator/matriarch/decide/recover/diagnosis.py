@@ -26,6 +26,8 @@ class Request:
     cluster: str
     scenario: Scenario
     before: datetime | None = None
+    as_of: datetime | None = None
+    """The time as of which a versioned bucket is read."""
     copy_name: str | None = None
     in_place: bool = False
     backup: str | None = None

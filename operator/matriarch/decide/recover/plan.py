@@ -65,6 +65,8 @@ def _check(request: Request, diagnosis: Diagnosis) -> None:
     cluster = diagnosis.cluster
     if request.before is not None and request.before > diagnosis.now:
         raise Refused(f"--before {request.before.isoformat()} is in the future. Check its time zone.", reason="Usage")
+    if request.as_of is not None and request.as_of > diagnosis.now:
+        raise Refused(f"--as-of {request.as_of.isoformat()} is in the future. Check its time zone.", reason="Usage")
     if _is_sqlite(diagnosis) and request.scenario in (Scenario.SITE, Scenario.RANSOMWARE):
         raise Refused(
             f"{name} has engine sqlite, which has no replica cluster, network access or passwords. Stop the "
@@ -212,6 +214,10 @@ def _ransomware(request: Request, diagnosis: Diagnosis, draft: _Draft) -> None:
         draft.steps += [RecoveryStep(Action.SAVE_EVIDENCE, name), RecoveryStep(Action.ISOLATE, name)]
         draft.warnings.append(f"Pause any GitOps tool that manages {name}, or it will undo the isolation.")
     copy = _restore(request, diagnosis, draft)
+    if "fallback" in draft.steps[-1].details:
+        draft.warnings.append(
+            "If that backup is gone or damaged, the bucket's versions from before the attack are read."
+        )
     # The copy inherits the isolated spec, so the old passwords never open it.
     draft.steps += [RecoveryStep(Action.REPLACE_PASSWORDS, copy), RecoveryStep(Action.VERIFY, copy)]
     if cluster is not None:

@@ -16,8 +16,10 @@ from matriarch.decide.backup.choice import (
     parse_target,
 )
 from matriarch.decide.backup.record import BackupRecord, newest_backup
+from matriarch.decide.recover import earlier_versions
 from matriarch.decide.recover.diagnosis import Diagnosis, Request, Scenario
 from matriarch.decide.recover.steps import Action, RecoveryStep
+from matriarch.decide.restore.facts import SOURCE_CLUSTER
 
 _CLUSTER_NAME = re.compile(r"[a-z]([-a-z0-9]{0,38}[a-z0-9])?")
 
@@ -32,14 +34,64 @@ def restore_step(request: Request, diagnosis: Diagnosis) -> RecoveryStep:
             reason="UnsupportedByTopology",
         )
     target = _destination(request, diagnosis)
-    spec = _from_file(request) if request.restore_spec is not None else _from_backups(request, diagnosis)
-    spec["target"] = {**spec.get("target", {}), "cluster": target}
+    name = f"{target}-{diagnosis.now:%Y%m%d-%H%M%S}"
+    if request.scenario is Scenario.RANSOMWARE:
+        return RecoveryStep(Action.RESTORE, target, _after_attack(request, diagnosis, name, target))
+    spec = _with_target(_from_present_state(request, diagnosis), target)
     if request.in_place:
         spec["inPlace"] = {"confirm": target}
     elif request.scenario is Scenario.HARDWARE and diagnosis.cluster and not (request.before or request.backup):
         # The operator would take this for a copy, because the resource of the lost cluster still exists.
         spec["target"].setdefault("holdScheduledJobs", False)
-    return RecoveryStep(Action.RESTORE, target, {"name": f"{target}-{diagnosis.now:%Y%m%d-%H%M%S}", "spec": spec})
+    return RecoveryStep(Action.RESTORE, target, {"name": name, "spec": spec})
+
+
+def _from_present_state(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
+    return _from_file(request) if request.restore_spec is not None else _from_backups(request, diagnosis)
+
+
+def _with_target(spec: dict[str, Any], target: str) -> dict[str, Any]:
+    return {**spec, "target": {**spec.get("target", {}), "cluster": target}}
+
+
+def _after_attack(request: Request, diagnosis: Diagnosis, name: str, target: str) -> dict[str, Any]:
+    """Return the step's details. Its `fallback` is a second Restore, for a loss that only the first one reveals."""
+    assert request.before is not None
+    as_of = request.as_of or earlier_versions.time_before_attack(request.before)
+    earlier = None
+    if (spec := _from_earlier_versions(request, diagnosis, as_of)) is not None:
+        inherits = diagnosis.cluster is not None and request.restore_spec is None
+        annotations = {SOURCE_CLUSTER: request.cluster} if inherits else {}
+        earlier = {"name": f"{name}-as-of", "spec": _with_target(spec, target), "annotations": annotations}
+    if request.as_of is not None and earlier is None:
+        raise Refused(
+            f"--as-of reads a versioned S3 bucket, and no Backup of {request.cluster} from before the attack is in "
+            "one. Name the bucket in --restore-file (docs/backup/emergencies.md).",
+            reason="BackupNotFound",
+        )
+    # A bucket need not have versions, so its present state is tried if it may still be enough.
+    try:
+        present = {"name": name, "spec": _with_target(_from_present_state(request, diagnosis), target)}
+    except Refused:
+        if earlier is None:
+            raise
+        return earlier
+    if earlier is None or (request.backup is not None and request.as_of is None):
+        return present
+    return earlier if request.as_of is not None else {**present, "fallback": earlier}
+
+
+def _from_earlier_versions(request: Request, diagnosis: Diagnosis, as_of: datetime) -> dict[str, Any] | None:
+    assert request.before is not None
+    spec = {
+        key: value for key, value in (request.restore_spec or {}).items() if key not in ("inPlace", "recoveryTarget")
+    }
+    store = spec["source"]["store"] if spec else earlier_versions.bucket_source(diagnosis, request.before)
+    if store is None or "s3" not in store or ("asOf" in store and request.as_of is None):
+        return None
+    spec["source"] = {"store": earlier_versions.read_as_of(store, as_of)}
+    # An earlier state has no WAL that reaches the target, and none that must be left out.
+    return spec if as_of < request.before else {**spec, "recoveryTarget": _recovery_target(request.before)}
 
 
 def _destination(request: Request, diagnosis: Diagnosis) -> str:

@@ -95,6 +95,8 @@ def _describe_restore(spec: Mapping[str, Any]) -> dict[str, str]:
         origin = f"a stored backup of BackupSchedule {source['schedule']['name']}"
     else:
         origin = "the latest data in the store" if asks_for_latest(spec) else "a backup from the store"
+        if "asOf" in source["store"]:
+            origin += f" as it was at {source['store']['asOf']}"
     for kind, value in (spec.get("recoveryTarget") or {}).items():
         if value != "immediate":
             origin += " and all archived changes" if kind == "to" else f" and the changes up to {value}"

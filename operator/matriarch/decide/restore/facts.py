@@ -14,6 +14,9 @@ from matriarch.decide.operations.holder import Operation, OperationKind
 from matriarch.decide.verdict import Verdict
 from matriarch.decide.waits import STALL_TIMEOUT
 
+SOURCE_CLUSTER = "matriarch.dev/source-member"
+"""On a Restore from a store: the cluster or member that was backed up, if it still exists with its account and keys."""
+
 
 class Mode(StrEnum):
     """The kind of restore. NEW and IN_PLACE restore a logical backup into a new cluster or in place."""

@@ -37,7 +37,7 @@ def with_resolved_source(restore: Manifest) -> dict[str, Any]:
     spec = dict(restore["spec"])
     if "backup" in resolved:
         spec["source"] = {"backup": {"name": resolved["backup"]}}
-    else:
+    elif "method" in resolved:
         spec["source"] = {"store": {**spec["source"]["store"], "method": resolved["method"]}}
     if resolved["replays"]:
         spec["recoveryTarget"] = {"to": "latest"}

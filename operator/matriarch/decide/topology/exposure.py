@@ -18,11 +18,19 @@ def sharded_exposure(
     return max([*_each(members), Exposure(age, f"{cause} {delay}".strip())], key=_seconds)
 
 
-def writers_exposure(members: Mapping[str, ObjectiveFacts], lags: Sequence[int | None]) -> Exposure:
-    """One writer's archive is enough while it receives the others' writes. A lag is None while its link is down."""
+def writers_exposure(
+    members: Mapping[str, ObjectiveFacts], lags: Sequence[int | None], behind_for: float | None = None
+) -> Exposure:
+    """One writer's archive is enough while it receives the others' writes. A lag is None while its link is down.
+
+    `behind_for` is the age of `status.topology.linksBehindSince`.
+    """
     exposures = sorted(_each(members), key=_seconds) or [Exposure(None, "no writer is active yet.")]
     best = exposures[0]
     worst = exposures[-1]
+    if behind_for is not None:
+        cause = "a link between the writers is down or late, or was so until recently."
+        return max([worst, Exposure(behind_for, cause)], key=_seconds)
     if best.seconds is None or not lags or None in lags:
         return worst
     if lag := max(lag or 0 for lag in lags):

@@ -37,6 +37,8 @@ class TopologyFacts:
     operation: str | None = None
     progress: str = ""
     hibernate: bool = False
+    home: str | None = None
+    """The writer to which applications connect, if there is one."""
 
 
 def topology_conditions(facts: TopologyFacts) -> tuple[Verdict, list[Condition]]:
@@ -94,7 +96,7 @@ def _verdict(facts: TopologyFacts) -> Verdict:
 
 
 def _available(facts: TopologyFacts, verdict: Verdict) -> Condition:
-    """One writer is enough. A sharded cluster needs its coordinator, and every shard that holds data."""
+    """One writer is enough, unless another is the home. A sharded cluster needs its coordinator and all its data."""
     serving = [m.cluster for m in facts.members if serves_clients(m.name, m.state) and m.available]
     down = [
         m.cluster
@@ -105,6 +107,10 @@ def _available(facts: TopologyFacts, verdict: Verdict) -> Condition:
         return Condition(
             ConditionType.AVAILABLE, "False", "ShardUnavailable", f"Rows on {', '.join(down)} are unavailable."
         )
+    home = next((m for m in facts.members if m.name == facts.home), None)
+    if serving and home is not None and not home.available:
+        message = f"The home writer, {home.cluster}, is unavailable, so its clients have no database."
+        return Condition(ConditionType.AVAILABLE, "False", "HomeUnavailable", message)
     if serving:
         return Condition(ConditionType.AVAILABLE, "True", "PrimaryServes", f"Writes go to {', '.join(serving)}.")
     is_new = all(m.state == "Joining" for m in facts.members)

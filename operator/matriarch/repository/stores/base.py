@@ -123,6 +123,22 @@ class Store(Protocol):
         """Return the store's time, against which the age of entries is measured."""
 
 
+class RangeReader(ABC):
+    """A store that can download a single byte."""
+
+    @abstractmethod
+    def read_first_byte(self, key: str) -> None: ...
+
+
+def try_reading(store: Store, key: str) -> None:
+    """Raise the error with which a download of the object would begin."""
+    if isinstance(store, RangeReader):
+        store.read_first_byte(key)
+        return
+    with store.read(key) as pieces:
+        next(pieces, None)
+
+
 class BatchDeleter(ABC):
     """A store that can delete many objects with one request."""
 

@@ -31,6 +31,7 @@ from matriarch.repository.stores.base import (
     Entry,
     MayOverwrite,
     ObjectExists,
+    RangeReader,
     UnfinishedUpload,
     is_stray,
 )
@@ -60,7 +61,7 @@ IN_FLIGHT = 2  # parts being sent while the next one fills
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost
 
 
-class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
+class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite, RangeReader):
     """Implements `base.Store`."""
 
     CONNECTIONS = 9 * IN_FLIGHT  # enough for eight concurrent uploads, plus some spare
@@ -76,7 +77,10 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
         return _client(self._spec, self._connections)
 
     def _explain(self, error: Exception) -> MatriarchError:
-        return explain(error, self.address)
+        explained = explain(error, self.address)
+        if explained is not error and getattr(explained, "reason", "") == Reason.CREDENTIALS_REFUSED:
+            explained.args = (f"{explained} {_describe_identity(self._spec)}",)
+        return explained
 
     def _date_header(self) -> str | None:
         # List instead of HeadBucket, because a HEAD response has no body to explain an error.
@@ -127,7 +131,7 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
         return self.unless_missing(once, key)
 
     def pieces(self, key: str, **arguments: Any) -> Iterator[bytes]:
-        """Yield the object's bytes. `arguments` holds GetObject arguments that select a version."""
+        """Yield the object's bytes. `arguments` holds GetObject arguments that select a version or a range."""
         received = 0
         etag = ""
         total = -1
@@ -135,7 +139,7 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
         while total < 0 or received < total:
             try:
                 more: dict[str, Any] = {"Range": f"bytes={received}-", "IfMatch": etag} if received else {}
-                answer = self.client.get_object(**self.locate(key), **arguments, **more)
+                answer = self.client.get_object(**self.locate(key), **(arguments | more))
                 etag = required_field(answer, "ETag")
                 total = received + required_field(answer, "ContentLength")
                 with answer["Body"] as body:
@@ -153,6 +157,10 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite):
                     raise object_replaced(self.address, key) from None
                 failing_since = failing_since or time.monotonic()
                 self._wait_to_resume(error, failing_since)
+
+    def read_first_byte(self, key: str) -> None:
+        for _ in self.pieces(key, Range="bytes=0-0"):
+            pass
 
     def refuses_overwrite(self, key: str, data: bytes) -> bool:
         request = {**self.locate(key), **self.protection(key), "Body": data, "ContentMD5": md5(data)}
@@ -353,6 +361,14 @@ def _use_content_md5(request: Any, **_: object) -> None:
     for name in ("x-amz-checksum-crc32", "x-amz-sdk-checksum-algorithm", "Content-MD5"):
         del request.headers[name]
     request.headers["Content-MD5"] = md5(request.body)
+
+
+def _describe_identity(spec: S3Store) -> str:
+    own_key = read_secret(spec.credentials, "access-key") if spec.credentials else None
+    if key := (own_key or os.environ.get("AWS_ACCESS_KEY_ID", "")).strip():
+        source = "the store's settings" if own_key else "AWS_ACCESS_KEY_ID"
+        return f"The access key is from {source}, and ends in {key[-4:]}."
+    return "The identity is an IAM role or an AWS profile."
 
 
 def _client(spec: S3Store, connections: int) -> S3Client:

@@ -29,6 +29,19 @@ _REFUSED_KEYS = {
     "AuthorizationHeaderMalformed", "InvalidAccessKey", "XAdminUserNotFound",
 }  # fmt: skip
 _DENIED = {"AccessDenied", "403", "Forbidden", "AllAccessDisabled", "AccountProblem"}
+_GRANTS = {
+    **dict.fromkeys(("ListObjectsV2", "HeadBucket"), "grant s3:ListBucket there."),
+    "ListObjectVersions": "grant s3:ListBucketVersions there.",
+    **dict.fromkeys(("GetObject", "HeadObject"), "grant s3:GetObject there, and s3:GetObjectVersion for `as-of`."),
+    **dict.fromkeys(
+        ("PutObject", "CreateMultipartUpload", "UploadPart", "CompleteMultipartUpload"),
+        "grant s3:PutObject there. If the bucket's policy requires an encryption header, set serverSideEncryption.",
+    ),
+    **dict.fromkeys(
+        ("DeleteObject", "DeleteObjects"), "grant s3:DeleteObject there, or delete with other credentials."
+    ),
+}
+"""By operation. Advice to grant more than is needed would remove a bucket's protection against deletion."""
 
 
 def explain(error: BaseException, where: str) -> MatriarchError:
@@ -103,10 +116,17 @@ def _explain_response(error: Exception, where: str) -> MatriarchError:
             "kms:GenerateDataKey and kms:Decrypt on it.",
             reason=Reason.CREDENTIALS_REFUSED,
         )
-    if code in _DENIED or status in (401, 403):
+    if code == "InvalidObjectState":
         return Refused(
-            f"Access to {where} was denied ({code}: {text}); grant list, get, put and delete there. If the bucket's "
-            "policy requires an encryption header, set serverSideEncryption.",
+            f"An object in {where} is in an archival storage class, such as Glacier, and cannot be read. Restore it "
+            "there, and exclude the backups from the bucket's lifecycle rule.",
+            reason=Reason.STORE_REFUSED,
+        )
+    if code in _DENIED or status in (401, 403):
+        operation = getattr(error, "operation_name", "")
+        advice = _GRANTS.get(operation, "grant that operation there.")
+        return Refused(
+            f"Access to {where} was denied for {operation} ({code}: {text}); {advice}",
             reason=Reason.CREDENTIALS_REFUSED,
         )
     if code in ("QuotaExceeded", "InsufficientStorage", "XMinioStorageFull", "507"):

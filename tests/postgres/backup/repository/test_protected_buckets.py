@@ -17,10 +17,11 @@ from matriarch.backup.postgresql.recovery.unpacking import verify as verify_phys
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.progress import ProgressTracker
-from matriarch.repository import catalog, expire
+from matriarch.repository import catalog, expire, ownership
 from matriarch.repository.spec import ObjectLock, Retention, S3Store, StoreSpec
 from matriarch.repository.stores import s3
-from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.base import ObjectExists, Store, try_reading
+from matriarch.repository.stores.credentials import in_memory
 from matriarch.repository.stores.factory import open_store
 from matriarch.repository.stores.s3 import S3
 from matriarch.settings.store_url import parse_store
@@ -213,6 +214,26 @@ def test_as_of_needs_a_versioned_bucket_and_a_valid_time(versioned: S3Store, s3s
     for text in ("yesterday", "2026-03-01T14:05:00"):
         with pytest.raises(Refused):
             open_store(StoreSpec(s3=replace(versioned, as_of=text)))
+
+
+def test_an_emptied_bucket_can_be_claimed_again(versioned: S3Store) -> None:
+    store = open_store(StoreSpec(s3=versioned))
+    for _ in range(2):
+        ownership.claim(store, None, "7", "2026-03-01T00:00:00Z")
+        assert ownership.read_owner(store).system_identifier == "7"
+        store.delete(ownership.OWNER)
+
+
+def test_a_denied_read_names_the_key_and_advises_no_deletion(s3server: S3Server, versioned: S3Store) -> None:
+    open_store(StoreSpec(s3=versioned)).put("large", b"content")
+    try_reading(open_store(StoreSpec(s3=versioned)), "large")
+    access, secret = s3server.user(versioned.bucket, "s3:ListBucket", "s3:PutObject")
+    credentials = in_memory({"access-key": access, "secret-key": secret})
+    with pytest.raises(Refused) as denial:
+        try_reading(open_store(StoreSpec(s3=replace(versioned, credentials=credentials))), "large")
+    message = str(denial.value)
+    assert all(word in message for word in ("s3:GetObject", access[-4:]))
+    assert not any(word in message.lower() for word in ("delete", access, secret.lower()))
 
 
 def test_store_url_accepts_an_as_of_parameter() -> None:

@@ -199,7 +199,10 @@ def test_replication_that_is_off_or_unsupported() -> None:
     [
         (
             "Master_Master",
-            {"mode": "multi-primary", "multiPrimary": {"writers": 3, "conflictResolution": "last-write-wins"}},
+            {
+                "mode": "multi-primary",
+                "multiPrimary": {"writers": 3, "conflictResolution": "last-write-wins", "homeWriter": "w1"},
+            },
         ),
         ("cluster", {"mode": "sharded", "sharded": {"engine": "fdw", "shards": 3}}),
     ],

@@ -17,6 +17,8 @@ from matriarch.controller.cluster.reconcile import reconcile_cluster
 from matriarch.controller.metrics.registry import METRICS
 from matriarch.controller.queue import Key
 from matriarch.controller.schedule.reconcile import reconcile_schedule
+from matriarch.decide.backup import objectives as decide_objectives
+from matriarch.decide.health.cluster import assess_cluster
 from matriarch.jobs.result import MaintenanceResult, Result
 from matriarch.kube.client import Object
 from matriarch.repository.spec import KnownManifest
@@ -76,8 +78,7 @@ async def test_backups_of_deleted_cluster_with_same_name_do_not_count(
     before["status"]["startedAt"] = before["status"]["finishedAt"]
     namespace = Namespace(new, before, *([schedule()] if of else []))
     assert await health(namespace.env()) == healthy
-    exposed = objectives.evaluate_objectives(await gather("prod", "orders", namespace.env())).figures
-    assert ("matriarch_rpo_exposure_seconds" in exposed) == (system == SYSTEM)
+    assert exposure_of(await gather("prod", "orders", namespace.env())) == (2 * 3600 if system == SYSTEM else None)
 
 
 @pytest.mark.parametrize("wrong", [{"timeZone": "Europe/Berln"}, {"cron": "0 0 30 2 *"}, {"cron": "0 0 31 2/12 *"}])
@@ -98,6 +99,16 @@ async def test_a_schedule_that_can_make_no_backup_raises_an_alert(
     namespace.found["BackupSchedule", "nightly"]["spec"]["suspend"] = True
     await reconcile_cluster_backups(key, namespace.env())
     assert METRICS.clusters["prod", "orders"].get("matriarch_backup_unhealthy", 0) == 0
+
+
+async def test_the_metric_is_the_age_of_the_stated_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(METRICS, "clusters", {})
+    by_hand = backup(1, of=None, startedAt=f"{NOW - timedelta(days=1):%Y-%m-%dT%H:%M:%SZ}")
+    namespace = Namespace(cluster(), key_secret(), by_hand)
+    await reconcile_cluster_backups(Key("ClusterBackups", "prod", "orders"), namespace.env())
+    assessment = assess_cluster(namespace.found["DatabaseCluster", "orders"], NOW)
+    assert METRICS.clusters["prod", "orders"]["matriarch_rpo_exposure_seconds"] == assessment.loss_seconds == 86_400
+    assert "NotScheduled" in [advice.reason for advice in assessment.advice]
 
 
 async def maintain_store(namespace: Namespace, day: int, *, gaps: tuple[int, ...], newest: int) -> Object:
@@ -178,10 +189,10 @@ async def test_archived_wal_counts_only_with_base_backup_in_same_folder(
     since = {"reason": "Archiving", "lastTransitionTime": "2026-03-01T02:00:00Z"}
     archiving["status"]["conditions"] = [{"type": "ArchivingWal", "status": "True", **since}]
     snapshot = await gather("prod", "orders", Namespace(archiving, base).env())
-    assert objectives.evaluate_objectives(snapshot).figures == {"matriarch_rpo_exposure_seconds": exposure}
+    assert exposure_of(snapshot) == exposure
     archiving["status"]["conditions"].append({"type": "WalContinuous", "status": "False", **since})
     snapshot = await gather("prod", "orders", Namespace(archiving, base).env())
-    assert objectives.evaluate_objectives(snapshot).figures == {"matriarch_rpo_exposure_seconds": 86_400.0}
+    assert exposure_of(snapshot) == 86_400.0
 
 
 async def test_backups_in_a_store_that_lost_some_meet_no_objective() -> None:
@@ -193,11 +204,13 @@ async def test_backups_in_a_store_that_lost_some_meet_no_objective() -> None:
     stores: list[Object] = [{"name": "near"}, {"name": "offsite"}]
     found["status"]["backup"] = {"stores": stores}
     namespace = Namespace(found, begun(1, "near"), begun(3, "offsite"))
-    seen = objectives.evaluate_objectives(await gather("prod", "orders", namespace.env()))
-    assert (seen.figures["matriarch_rpo_exposure_seconds"], seen.conditions[0].reason) == (86_400, "NotDrilled")
+    snapshot = await gather("prod", "orders", namespace.env())
+    seen = objectives.evaluate_objectives(snapshot)
+    assert (exposure_of(snapshot), seen.conditions[0].reason) == (86_400, "NotDrilled")
     stores[0]["lost"] = ["b1 is gone."]
-    seen = objectives.evaluate_objectives(await gather("prod", "orders", namespace.env()))
-    assert (seen.figures["matriarch_rpo_exposure_seconds"], seen.conditions[0].reason) == (3 * 86_400, "RpoMissed")
+    snapshot = await gather("prod", "orders", namespace.env())
+    seen = objectives.evaluate_objectives(snapshot)
+    assert (exposure_of(snapshot), seen.conditions[0].reason) == (3 * 86_400, "RpoMissed")
     assert "store near has lost data" in seen.conditions[0].message
 
 
@@ -261,6 +274,10 @@ async def test_runs_due_during_suspension_are_not_overdue() -> None:
     for _ in range(2):
         assert await health(env) == ("True", "BackedUp")
         await reconcile_schedule(Key("BackupSchedule", "prod", "nightly"), env)
+
+
+def exposure_of(context):
+    return decide_objectives.exposure(objectives.objective_facts(context))
 
 
 async def health(env: Any) -> tuple[str, str]:

@@ -6,8 +6,9 @@ import pytest
 
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.controller.backup.context import BackupContext
-from matriarch.controller.backup.objectives import evaluate_objectives
+from matriarch.controller.backup.objectives import evaluate_objectives, objective_facts
 from matriarch.controller.schedule.drill_job import archive_behind
+from matriarch.decide.backup import objectives
 from matriarch.decide.objects import rfc3339
 
 NOW = datetime(2026, 3, 10, 12, tzinfo=UTC)
@@ -44,10 +45,11 @@ def shipping_cluster(lag, *, is_store_lost=False):
     [(40, False, "NotDrilled", 40), (400, False, "RpoMissed", 400), (40, True, "RpoMissed", None)],
 )
 def test_exposure_is_the_lag_of_shipping(lag, is_store_lost, reason, exposure):
-    result = evaluate_objectives(shipping_cluster(lag, is_store_lost=is_store_lost))
+    context = shipping_cluster(lag, is_store_lost=is_store_lost)
+    result = evaluate_objectives(context)
 
     assert [condition.reason for condition in result.conditions] == [reason]
-    assert result.figures.get("matriarch_rpo_exposure_seconds") == exposure
+    assert objectives.exposure(objective_facts(context)) == exposure
 
 
 @pytest.mark.parametrize(("lag", "backlog"), [(40, 0), (400, 340)])

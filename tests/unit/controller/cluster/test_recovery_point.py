@@ -4,6 +4,8 @@ import pytest
 
 from matriarch.controller.cluster.status import has_changed
 from matriarch.decide.backup import recovery_point
+from matriarch.decide.objects import parse_time
+from matriarch.decide.topology.links import MAX_LINK_LAG
 
 EARLY = "2026-03-01T01:00:00Z"
 BACKUP = "2026-03-01T02:00:00Z"
@@ -29,7 +31,7 @@ def test_later_of_backup_and_continuous_changes_counts(status, continuous, expec
 
 def test_writer_that_is_furthest_behind_counts():
     writers = [{"recoverableUntil": LATE}, {"recoverableUntil": LATEST}]
-    assert recovery_point.of_writers(BACKED_UP, writers) == LATE
+    assert parse_time(recovery_point.of_writers(BACKED_UP, writers)) == parse_time(LATE) - MAX_LINK_LAG
     assert recovery_point.of_writers(BACKED_UP, [*writers, {}]) == BACKUP
 
 

@@ -88,7 +88,7 @@ def shipped_until(hour: int) -> Object:
 
 
 def parent(**status: Any) -> Object:
-    return cluster("", topology={"mode": "multi-primary"}, walArchive=None, **status)
+    return cluster("", **{"topology": {"mode": "multi-primary"}, "walArchive": None, **status})
 
 
 @dataclass
@@ -173,8 +173,8 @@ CASES = {
     "no target replays SQLite's changes": Case(FILES[:1], None, "full+", shipped_until(3)),
     "no target after SQLite's shipping stopped": Case(FILES[:1], None, "full", shipped_until(0)),
     "no target of a lost SQLite cluster": Case([CHAIN, logical("file", 3, extension=".db")], None, "file+", None),
-    "no target replays a writer's archive": Case(WRITERS, None, "second+", parent(recoverableUntil=at(6))),
-    "no target of writers without an archive": Case(WRITERS, None, "second", parent(recoverableUntil=at(5))),
+    "no target replays a writer's archive": Case(WRITERS, None, "second+", parent(topology={"archivedUntil": at(6)})),
+    "no target of writers without an archive": Case(WRITERS, None, "second", parent()),
     "no target takes a restore point": Case(WRITERS, None, "second+", parent(restorePoints={"coveredUntil": at(6)})),
     "no target and only the bad": Case(BAD, None, "BackupNotFound", None),
     "no target after an emptying": Case([DUMP, logical("empty", 8, rows=0)], None, "BackupAmbiguous", None),

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from matriarch.common.errors import Refused
 from matriarch.decide.backup.choice import SourceCluster
 from matriarch.decide.backup.record import BackupRecord
-from matriarch.decide.recover.advice import for_restored_sqlite
+from matriarch.decide.recover.advice import after_stop, for_restored_sqlite
 from matriarch.decide.recover.diagnosis import Cluster, Diagnosis, Instance, Request, Scenario
 from matriarch.decide.recover.outcome import Measure, StepResult, data_loss, recovery_time, restore_loss
 from matriarch.decide.recover.plan import plan_recovery
@@ -223,6 +223,36 @@ def test_recovery_time_runs_from_the_outage_until_clients_are_served() -> None:
 def test_restore_loss(target: object, status: object, seconds: int | None) -> None:
     restore = {"metadata": {"creationTimestamp": NOW.isoformat()}, "spec": {"recoveryTarget": target}, "status": status}
     assert restore_loss(restore) == seconds
+
+
+IN_BUCKET = {"status": {"store": {"s3": {"bucket": "b"}}, "folder": "prod/orders-7", "keySecret": {"name": "key"}}}
+VERSIONED = (replace(NEW, resource=IN_BUCKET),)
+
+
+def test_an_attack_falls_back_to_the_bucket_from_just_before_it() -> None:
+    planned = plan("ransomware", orders(), VERSIONED, before=NOW - HOUR)
+    (details,) = [step.details for step in planned.steps if step.action is Action.RESTORE]
+    assert details["spec"]["source"] == {"backup": {"name": "new"}}
+    store = {"s3": {"bucket": "b"}, "cluster": "prod/orders-7", "keySecret": {"name": "key"}}
+    assert details["fallback"]["spec"] == {
+        "source": {"store": store | {"asOf": "2026-03-01T13:59:59Z"}},
+        "target": {"cluster": "orders-recovered"},
+    }
+
+
+@pytest.mark.parametrize(("as_of", "has_target"), [(NOW - 2 * HOUR, False), (NOW, True)])
+def test_a_later_state_of_the_bucket_is_replayed_only_up_to_the_attack(as_of: datetime, has_target: bool) -> None:
+    spec = restore_spec(plan("ransomware", orders(), VERSIONED, before=NOW - HOUR, as_of=as_of))
+    assert datetime.fromisoformat(spec["source"]["store"]["asOf"]) == as_of
+    assert ("recoveryTarget" in spec) == has_target
+
+
+def test_a_plan_that_stops_reports_that_clients_are_locked_out() -> None:
+    planned = plan("ransomware", orders(), before=NOW - HOUR)
+    assert not any("rejects" in line for line in after_stop(planned, 2, has_failed=False))
+    advice = " ".join(after_stop(planned, 3, has_failed=True))
+    assert "--as-of" in advice
+    assert "orders still rejects all clients" in advice
 
 
 def test_recovery_from_an_attack_names_the_secrets_with_old_passwords() -> None:

@@ -60,7 +60,7 @@ REPLICA_UPLOAD_DELAY = 40.0  # Seconds that a replica waits for the primary befo
 # Seconds. The segment that continues a timeline switch appears almost at once, unless it was removed.
 NEXT_TIMELINE_TIMEOUT = 300.0
 CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of the store's conditional writes.
-COMPARE_INTERVAL = 30.0  # Seconds between comparisons of pg_wal with the store.
+COMPARE_INTERVAL = 45.0  # Seconds between comparisons of pg_wal with the store; half of the time until a gap counts.
 POLL_INTERVAL = 2.0  # Seconds between polls. A push triggers a poll immediately.
 UNSETTLED_POLL_INTERVAL = 0.2  # The same while files are left alone. No push announces the files that follow them.
 IDLE_AFTER = 36.0  # Seconds between idle records. The agent closes the segment if none is stored within 45 s.

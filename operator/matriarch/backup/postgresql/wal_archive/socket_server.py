@@ -8,7 +8,7 @@ Each request and each reply is one line:
     last <segment> <lsn>            ok <segment> | no <message>
                                     The cluster has shut down for good, with its last record at <lsn>.
     record <packed JSON>            ok | no <message>
-    status leads|follows            An ArchiverReport as JSON, with a ContinuousWal under `continuous`.
+    status leads|follows            An ArchiverReport as JSON, with a `continuous` and a `proof`.
                                     The argument sets this member's role.
     status <role> <timeline> <lsn>  The same, with the position up to which the running server has flushed WAL.
     status                          The same, without changing the role.
@@ -86,7 +86,8 @@ async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher, watch:
                 flushed = WalPosition(int(words[1]), int(words[2])) if len(words) == 3 else None
                 archiver.set_role(leads=words[0] == "leads", flushed=flushed)
             report = msgspec.to_builtins(archiver.report())
-            return json.dumps(report | {"continuous": msgspec.to_builtins(watch and watch.latest)})
+            watched = {"continuous": watch and watch.latest, "proof": watch and watch.proof}
+            return json.dumps(report | msgspec.to_builtins(watched))
         case ["trail", *word] if isinstance(fetcher, ArchiveFollower):
             if word:
                 fetcher.closed = word == ["closed"]

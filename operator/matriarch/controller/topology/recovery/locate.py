@@ -15,11 +15,12 @@ from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import clean_up, create_job, read_job
 from matriarch.controller.jobs.template import image, job_template
-from matriarch.controller.restore.source import SOURCE_MEMBER, archive_elsewhere
+from matriarch.controller.restore.source import archive_elsewhere
 from matriarch.controller.topology.backups import child_name
 from matriarch.decide.backup.plan import START_TIMEOUT
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.objects import child_metadata
+from matriarch.decide.restore.facts import SOURCE_CLUSTER
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.decide.waits import WaitState
@@ -142,6 +143,6 @@ def member_restore(
     metadata = child_metadata(restore, name, {PARENT_LABEL: parent}, controller=False)
     return {
         "kind": "Restore",
-        "metadata": metadata | {"annotations": {SOURCE_MEMBER: live} if live else {}},
+        "metadata": metadata | {"annotations": {SOURCE_CLUSTER: live} if live else {}},
         "spec": {**spec, "source": source} | ({"recoveryTarget": target} if target else {}),
     }

@@ -29,5 +29,6 @@ async def parent_facts(context: BackupContext, env: Env) -> ObjectiveFacts:
     else:
         links = status.get("topology", {}).get("links") or ()
         lags = [link.get("lagMilliseconds", 0) // 1000 if link["up"] else None for link in links]
-        combined = writers_exposure(parts, lags)
+        behind_since = parse_time(status.get("topology", {}).get("linksBehindSince"))
+        combined = writers_exposure(parts, lags, (context.now - behind_since).total_seconds() if behind_since else None)
     return replace(objective_facts(context), of_members=combined)

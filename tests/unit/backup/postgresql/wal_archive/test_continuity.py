@@ -92,3 +92,25 @@ def test_a_pending_or_filled_segment_is_no_gap():
     assert advance({}) == (4, 5, 540.0)
     archive(store, "1:3 1:5")
     assert advance({}) == (2, 6, 540.0)
+
+
+@pytest.mark.parametrize(("deleted", "base", "is_lost"), [(4, 2, True), (6, 2, True), (3, 5, False)])
+def test_a_proof_finds_a_segment_that_has_vanished(deleted, base, is_lost):
+    store = archive(MemoryStore(), "1:2 1:3 1:4 1:5 1:6")
+    scan = ArchiveScan(store, "here", ())
+    scan.advance({}, 540.0)
+    assert scan.prove(base * SEGMENT_SIZE) == ""
+    name = segment_name(1, deleted * SEGMENT_SIZE)
+    store.delete(parse_wal_name(name).key(encrypted=True))
+
+    assert [scan.prove(base * SEGMENT_SIZE) for _ in range(2)] == [name if is_lost else ""] * 2
+    assert scan.advance({}, 540.0).continues(bases(base)["backups"][0]) != is_lost
+
+
+def test_an_idle_archive_is_not_listed(monkeypatch):
+    store = archive(MemoryStore(), "1:2 1:3")
+    scan = ArchiveScan(store, "here", ())
+    scan.advance({}, 540.0)
+    monkeypatch.setattr(continuity, "GAP_GRACE", -1.0)
+    store.list = store.size = None
+    assert scan.advance({}, 600.0, segment_name(1, 3 * SEGMENT_SIZE)).until == 600.0
