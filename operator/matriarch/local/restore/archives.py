@@ -12,7 +12,8 @@ from matriarch.backup.postgresql.continuous.window import CaughtUp, has_archive,
 from matriarch.common.cancellation import in_thread
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.recovery.ranges import Method, Range, choose_latest
-from matriarch.local.ownership.backups import own_backups, read_details
+from matriarch.local.ownership.backups import own_backups
+from matriarch.local.ownership.file_backups import read_details
 from matriarch.local.ownership.folder import identify
 from matriarch.local.ranges import backup_ranges, stream_range
 from matriarch.local.restore.latest import read_ranges

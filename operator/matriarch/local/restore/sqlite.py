@@ -20,7 +20,7 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.backup.emptied import RowCount
 from matriarch.decide.sqlite.pages import format_time
 from matriarch.jobs.result import RestoreResult
-from matriarch.local.ownership.backups import check_other_file
+from matriarch.local.ownership.file_backups import check_other_file
 from matriarch.local.ownership.folder import check_latest
 from matriarch.local.restore.latest import read_ranges, use_latest
 from matriarch.local.restore.request import Request
