@@ -33,11 +33,11 @@ from matriarch.decide.backup import encryption
 from matriarch.decide.backup.emptied import Emptying
 from matriarch.decide.backup.emptied_cluster import current_emptying
 from matriarch.decide.backup.health import OVERDUE_AFTER, STORE_INACCESSIBLE, HealthFacts, backup_health, newest
-from matriarch.decide.backup.proof import condemns_backups
 from matriarch.decide.backup.record import (
     BackupRecord,
     newest_backup,
 )
+from matriarch.decide.backup.recovery_point import condemns_backups
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.cluster import member_backup_fault, recoverable_until

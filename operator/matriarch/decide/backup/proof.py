@@ -13,12 +13,11 @@ from typing import Any
 from matriarch.common.reasons import Reason
 from matriarch.common.records import Document
 from matriarch.common.text_limits import MAX_STATUS_TEXT
+from matriarch.decide.backup.recovery_point import BASE_MISSING, UNREADABLE
 from matriarch.decide.objects import rfc3339
 
 Status = Mapping[str, Any]
 
-BASE_MISSING = "BaseBackupMissing"
-UNREADABLE = "ArchiveUnreadable"
 _CLOCK_TOLERANCE = 10.0  # seconds between the primary's node and the operator's
 LOSS_REASONS = frozenset({
     Reason.BACKUP_NOT_FOUND, Reason.MANIFEST_MISSING, Reason.MANIFEST_CORRUPT, Reason.OBJECT_MISSING,
@@ -64,8 +63,3 @@ def next_fault(previous: Status | None, bases: Status | None, proof: Proof | Non
     is_known = previous is not None and previous["reason"] == reason
     since = previous["since"] if previous and is_known else rfc3339(datetime.fromtimestamp(proof.started_at, UTC))
     return {"reason": str(reason), "message": message[:MAX_STATUS_TEXT], "since": since}
-
-
-def condemns_backups(fault: Status | None) -> bool:
-    """After lost WAL, the backups themselves can still be restored."""
-    return fault is not None and fault["reason"] in (BASE_MISSING, UNREADABLE)

@@ -8,17 +8,21 @@ restore of `latest` reaches this time. The sentence of `status`, the health rout
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from datetime import timedelta
 from typing import Any
 
 from matriarch.decide.backup.encryption import has_only_key
-from matriarch.decide.backup.proof import condemns_backups
 from matriarch.decide.backup.record import BackupRecord, finish_order
 from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.objects import condition_of, parse_time, rfc3339
-from matriarch.decide.topology.links import MAX_LINK_LAG
 
 Status = Mapping[str, Any]
 
+MAX_LINK_LAG = timedelta(seconds=15)
+"""A link with less lag counts as current, so the recovery point stays this far behind the writers' archives."""
+BASE_MISSING = "BaseBackupMissing"
+UNREADABLE = "ArchiveUnreadable"
+"""Reasons of `status.recoveryFault`; see `proof.py`."""
 _UNREADABLE_STORE = frozenset({
     "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured", "StoreInaccessible",
     "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",
@@ -55,6 +59,11 @@ def end_of_changes(status: Status) -> str | None:
 def latest(backed_up_until: str | None, continuous_until: str | None) -> str | None:
     """Return the later of the newest good backup's start and the end of the changes that are stored continuously."""
     return max(filter(None, (backed_up_until, continuous_until)), default=None)
+
+
+def condemns_backups(fault: Status | None) -> bool:
+    """After lost WAL, the backups themselves can still be restored."""
+    return fault is not None and fault["reason"] in (BASE_MISSING, UNREADABLE)
 
 
 def obstacle(status: Status) -> str | None:

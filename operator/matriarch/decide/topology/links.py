@@ -6,14 +6,13 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
+from matriarch.decide.backup.recovery_point import MAX_LINK_LAG
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import parse_time, rfc3339
 
 Status = Mapping[str, Any]
 
-MAX_LINK_LAG = timedelta(seconds=15)
-"""A link with less lag counts as current, so the recovery point stays this far behind the writers' archives."""
 _REPORTED_AFTER = timedelta(seconds=30)  # A writer's failover or restart also interrupts its links.
 
 

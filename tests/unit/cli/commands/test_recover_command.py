@@ -37,6 +37,8 @@ def exit_code(*arguments: str) -> int:
         ("ransomware", "--before", "yesterday"),
         ("ransomware", "--before", "0001-01-01 00:00+05"),
         ("ransomware", "--in-place"),
+        ("ransomware", "--before", "2026-03-01 14:05Z", "--as-of", "14:10"),
+        ("corruption", "--as-of", "2026-03-01 14:05Z"),
         ("hardware", "--before", "2026-03-01 14:05Z"),
         ("corruption", "--in-place", "--as", "copy"),
         ("site", "--restore-file", "missing.yaml"),
@@ -58,6 +60,11 @@ def test_times_are_read_as_typed(tmp_path: Path, started: list[dict[str, object]
     assert exit_code("Ransomware", "--before", "2026-03-01 15:05:00+01", "--restore-file", str(file)) == 0
     assert started[0]["--before"] == "2026-03-01T14:05:00+00:00"
     assert started[0]["--restore-file"] == {"source": {"store": {"asOf": "2026-03-01T14:05:00Z"}}}
+
+
+def test_a_plan_that_is_continued_keeps_its_state_of_the_bucket(started: list[dict[str, object]]) -> None:
+    assert exit_code("ransomware", "--before", "2026-03-01 14:05Z", "--as-of", "2026-03-01 15:10+01") == 0
+    assert started[0]["--as-of"] == "2026-03-01T14:10:00+00:00"
 
 
 def test_the_journal_keeps_the_released_key(started: list[dict[str, object]]) -> None:

@@ -4,8 +4,8 @@ import pytest
 
 from matriarch.controller.cluster.status import has_changed
 from matriarch.decide.backup import recovery_point
+from matriarch.decide.backup.recovery_point import MAX_LINK_LAG
 from matriarch.decide.objects import parse_time
-from matriarch.decide.topology.links import MAX_LINK_LAG
 
 EARLY = "2026-03-01T01:00:00Z"
 BACKUP = "2026-03-01T02:00:00Z"
