@@ -102,7 +102,7 @@ class Round:
 
 
 def refusal_reason(text: str) -> str:
-    return "CredentialsRefused" if "was denied (" in text else text
+    return "CredentialsRefused" if " was denied " in text else text
 
 
 def back_up(r: Round, store: S3) -> None:
