@@ -282,7 +282,6 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite, RangeRead
         self.call(lambda: self.client.delete_object(**self.locate(key)))
 
     def delete_batch(self, keys: Sequence[str]) -> Sequence[str]:
-        self._stop.check()
         if not self._has_delete_objects:
             return keys
         request: Any = {"Objects": [{"Key": self._prefix + key} for key in keys]}

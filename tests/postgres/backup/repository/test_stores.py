@@ -13,6 +13,7 @@ from dev.servers.s3 import S3Server
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.repository import ownership
+from matriarch.repository.completion import discard
 from matriarch.repository.spec import LocalStore, S3Store
 from matriarch.repository.stores import gcs as stores_gcs
 from matriarch.repository.stores import s3 as stores_s3
@@ -238,6 +239,15 @@ def test_stop_cancels_a_call_to_an_unavailable_store(own_server: S3Server, tmp_p
         store.get("x")
     assert error.value.reason == "Cancelled"
     assert time.monotonic() - began < 60
+
+
+def test_a_stopped_backup_can_delete_what_it_has_stored(s3server: S3Server, tmp_path: Path) -> None:
+    stop = StopFlag()
+    store = S3(s3_spec(s3server, "backups", tmp_path / "c", prefix=tmp_path.name), stop)
+    store.put("physical/stopped/000000.pack.zst", b"x")
+    stop.set()
+    discard(store, "stopped", "physical/stopped")
+    assert list(store.list("physical")) == []
 
 
 def test_only_one_concurrent_claim_of_a_prefix_succeeds(store: Store) -> None:
