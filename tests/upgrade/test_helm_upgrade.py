@@ -37,6 +37,7 @@ def test_upgrade_under_write_load(
     with Load(cluster.database(), tmp_path / "load.log", interval=0.05) as load:
         load.flowing(more=50)
         back_up(cluster, "released")
+        time.sleep(1)  # The window begins with the next whole second.
         load.flowing(more=50)
         recovery_target, rows_at_target = mark_recovery_target(load)
         wait_for_recovery_window(cluster, recovery_target, recovery_target)

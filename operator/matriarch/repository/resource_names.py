@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.backup.choice import BackupChoice, SourceCluster, choose_backup, choose_latest
+from matriarch.decide.backup.choice import BackupChoice, SourceCluster, choose_for_target, choose_latest
 from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.restore.pitr import Target
 from matriarch.repository.names import BackupCandidate, find, parse
@@ -21,10 +21,8 @@ def find_resource(
     """
     if named := next((backup for backup in backups if backup.name == selector), None):
         return BackupChoice(named, target)
-    if selector == "latest" and target is None:
-        return choose_latest(backups, cluster)
     if selector == "latest":
-        return BackupChoice(choose_backup(backups, target, cluster), target)
+        return choose_latest(backups, cluster) if target is None else choose_for_target(backups, target, cluster)
     by_file = {file: backup for backup in backups if backup.is_complete and (file := parse(backup.file))}
     if not by_file:
         raise Refused(

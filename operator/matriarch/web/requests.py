@@ -205,8 +205,8 @@ def backup_for(request: ResourceRequest, cluster: str) -> Object:
     return {"cluster": cluster, **{name: value for name, value in request.given.items() if name not in WHERE}}
 
 
-def restore_for(request: ResourceRequest, cluster: str, backup: str) -> Object:
-    """Return the spec of a Restore of the named Backup.
+def restore_for(request: ResourceRequest, cluster: str, source: Mapping[str, object]) -> Object:
+    """Return the spec of a Restore from this source.
 
     Without a target, the Restore runs the whole in-place procedure: it stops the application, backs up the current
     data, restores and verifies the backup, and then lets clients and the application back in.
@@ -224,7 +224,7 @@ def restore_for(request: ResourceRequest, cluster: str, backup: str) -> Object:
         )
         raise Refused(f"{misplaced[0]} is not allowed here: {cause}.", reason="BadRequest")
     target: Object = {"cluster": new_cluster or cluster}
-    spec: Object = {"source": {"backup": {"name": backup}}, "target": target}
+    spec: Object = {"source": source, "target": target}
     if "overrides" in fields:
         target["overrides"] = fields["overrides"]
     if new_cluster is None:

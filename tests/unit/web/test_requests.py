@@ -85,7 +85,7 @@ def test_create_fields_exist_in_backup_spec() -> None:
 
 
 def test_restore_is_in_place_by_default() -> None:
-    spec = restore_for(make_request(action="restore", backupId="x"), "orders", "nightly")
+    spec = restore_for(make_request(action="restore", backupId="x"), "orders", {"backup": {"name": "nightly"}})
     assert spec == {
         "source": {"backup": {"name": "nightly"}},
         "target": {"cluster": "orders"},
@@ -102,7 +102,7 @@ def test_a_restore_in_place_stops_the_application() -> None:
         skipSafetyBackup=True,
         recoveryTarget={"to": "latest"},
     )
-    spec = restore_for(request, "orders", "files")
+    spec = restore_for(request, "orders", {"backup": {"name": "files"}})
     assert spec["inPlace"] == {
         "confirm": "orders",
         "applicationSelector": {"matchLabels": {"app": "shop"}},
@@ -113,7 +113,7 @@ def test_a_restore_in_place_stops_the_application() -> None:
 
 def test_a_restore_into_a_new_cluster_replaces_nothing() -> None:
     request = make_request(action="restore", backupId="x", target="copy", overrides={"instances": 1}, maxRate="50Mi")
-    assert restore_for(request, "orders", "nightly") == {
+    assert restore_for(request, "orders", {"backup": {"name": "nightly"}}) == {
         "source": {"backup": {"name": "nightly"}},
         "target": {"cluster": "copy", "overrides": {"instances": 1}},
         "maxRate": "50Mi",
@@ -127,7 +127,7 @@ def test_a_restore_into_a_new_cluster_replaces_nothing() -> None:
 )
 def test_fields_of_other_restore_mode_are_refused(fields: dict[str, Any]) -> None:
     with pytest.raises(Refused, match="is not allowed here"):
-        restore_for(make_request(action="restore", backupId="x", **fields), "orders", "nightly")
+        restore_for(make_request(action="restore", backupId="x", **fields), "orders", {"backup": {"name": "nightly"}})
 
 
 def test_idempotency_key_identifies_one_request() -> None:

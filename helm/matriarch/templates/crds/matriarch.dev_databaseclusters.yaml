@@ -4826,6 +4826,10 @@ spec:
                       description: When the next scheduled backup starts.
                       format: date-time
                       type: string
+                    schedule:
+                      description: One of the cluster's BackupSchedules. A Restore from it reads the WAL archive, also without
+                        Backup resources.
+                      type: string
                     restoreProvedAt:
                       description: When a drill last passed.
                       format: date-time

@@ -294,6 +294,8 @@ class ClusterBackupStatus(Model):
     last_failure_at: Time | None = None
     next_run: Time | None = None
     """When the next scheduled backup starts."""
+    schedule: str | None = None
+    """One of the cluster's BackupSchedules. A Restore from it reads the WAL archive, also without Backup resources."""
     restore_proved_at: Time | None = None
     """When a drill last passed."""
     store: str | None = None

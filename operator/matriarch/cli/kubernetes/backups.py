@@ -29,6 +29,8 @@ from matriarch.kube.listing import backups_of
 from matriarch.repository.resource_names import find_resource
 from matriarch.resources.members import members
 
+_ARCHIVE = "the WAL archive"
+
 
 def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
     async def work(kube: Kube, current_namespace: str) -> list[Object]:
@@ -155,7 +157,7 @@ def make_restore(
             backups = parse_backups(await backups_of(kube, current_namespace, source))
             present = SourceCluster.parse(await kube.get("DatabaseCluster", current_namespace, source))
             choice = find_resource(wanted, backups, target, present)
-            spec["source"]["backup"]["name"] = choice.backup.name
+            spec["source"] = choice.source(present)
             if choice.target is not None:
                 spec["recoveryTarget"] = recovery_target(choice.target)
             note(f"{wanted} is {_describe_source(spec)}")
@@ -178,14 +180,15 @@ def make_restore(
 
     restore = kubernetes.call(work, options.namespace, interrupted=cancel_hint(obj))
     if options.dry_run:
-        show_preview(
-            restore["spec"]["source"]["backup"]["name"], in_place["confirm"], options, replaces=options.in_place
-        )
+        chosen = spec["source"]["backup"]["name"] if "backup" in spec["source"] else _ARCHIVE
+        show_preview(chosen, in_place["confirm"], options, replaces=options.in_place)
     else:
         _report_result(restore, options)
 
 
 def _describe_source(spec: Object) -> str:
+    if "schedule" in spec["source"]:
+        return _ARCHIVE
     replays_all = spec.get("recoveryTarget") == {"to": "latest"}
     return f"Backup {spec['source']['backup']['name']}{' and all archived changes' if replays_all else ''}"
 

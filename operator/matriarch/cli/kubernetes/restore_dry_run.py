@@ -79,6 +79,9 @@ async def check_restore(kube: Kube, restore: Object) -> None:
     spec = restore["spec"]
     with _if_permitted("whether Kubernetes accepts the Restore"):
         await kube.create(restore, dry_run=True, strict=True)
+    if "backup" not in spec["source"]:
+        note("warning: cannot check more than the Restore's form, because the base backup has no Backup resource")
+        return
     request = _Request(
         namespace=namespace,
         spec=spec,

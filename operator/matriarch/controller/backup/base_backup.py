@@ -222,7 +222,7 @@ def _attempts(context: BackupContext, series: str, *, are_lost: bool = False) ->
         number = annotations_of(backup.resource).get(ATTEMPT, "").removeprefix(f"{series}-")
         if number.isdecimal():
             failed_at = backup.finished_at if backup.phase == Phase.FAILED else None
-            is_lost = are_lost and (backup.is_good or backup.is_unrestorable)
+            is_lost = backup.is_unrestorable or (are_lost and backup.is_good)
             lost_since = backup.finished_at if is_lost else None
             attempts.append(Attempt(number=int(number), failed_at=failed_at, lost_since=lost_since))
     return attempts

@@ -286,13 +286,15 @@ def _summary(context: BackupContext, keys: store_keys.Keys) -> dict[str, Any]:
     location = cluster_store_location(context, None)
     success = complete.finished_at if complete else None
     failure = failed.finished_at if failed else None
+    facts = objectives.objective_facts(context)
     fields = {
         "lastBackup": complete.name if complete else None,
         "lastBackupName": status.get("backupName"),
-        "coveredUntil": rfc3339(objectives.objective_facts(context).covered_until),
+        "coveredUntil": rfc3339(facts.covered_until),
         "lastSuccessAt": rfc3339(success),
         "lastFailureAt": rfc3339(failure),
         "nextRun": _next_run(context),
+        "schedule": facts.schedule,
         "restoreProvedAt": _last_passed_drill(context),
         "store": (status.get("store") or {}).get("name"),
         "keyId": keys.ids.get(location.store.name) if location is not None else None,

@@ -5,6 +5,8 @@ For a schedule, the cluster's Backups and status decide, as they do for the comm
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from matriarch.api.restore import ResolvedSource, Restore
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -15,7 +17,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, read_job
 from matriarch.controller.restore.jobs import RestoreJobs
-from matriarch.controller.restore.source import cluster_of_schedule, has_archive_bases, source_of, taken_before
+from matriarch.controller.restore.source import cluster_of_schedule, source_of, taken_before
 from matriarch.controller.writes import apply_status
 from matriarch.decide.backup.choice import SourceCluster, choose_latest
 from matriarch.decide.backup.record import parse_backups
@@ -58,10 +60,7 @@ async def _from_backups(env: Env, restore: Restore, schedule: str) -> ResolvedSo
     if isinstance(cluster, Verdict):
         return cluster
     backups = parse_backups(await backups_of(env.kube, namespace, cluster))
-    live = await env.kube.get("DatabaseCluster", namespace, cluster)
-    if has_archive_bases(live) and not any(backup.is_complete for backup in backups):
-        return ResolvedSource(replays=True)
-    present = SourceCluster.parse(live)
+    present = replace(SourceCluster.parse(await env.kube.get("DatabaseCluster", namespace, cluster)), schedule=schedule)
     try:
         choice = choose_latest(taken_before(restore, backups), present, history=backups)
     except Refused as refusal:
@@ -69,7 +68,7 @@ async def _from_backups(env: Env, restore: Restore, schedule: str) -> ResolvedSo
         if refusal.reason == Reason.BACKUP_NOT_FOUND:  # one may be running
             return Verdict.working("MissingBackup", message)
         return Verdict.stalled(refusal.reason, message)
-    return ResolvedSource(backup=choice.backup.name, replays=choice.target is not None)
+    return ResolvedSource(backup=choice.backup.name if choice.backup else None, replays=choice.target is not None)
 
 
 async def _from_store(env: Env, resource: Object, restore: Restore) -> ResolvedSource | Verdict:

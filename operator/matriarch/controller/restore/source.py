@@ -30,6 +30,7 @@ from matriarch.decide.backup.choice import (
     FOUND_BY_REPLAY,
     SourceCluster,
     choose_backup,
+    choose_for_target,
     parse_target,
 )
 from matriarch.decide.backup.record import (
@@ -46,7 +47,6 @@ from matriarch.decide.restore.pitr import Target
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.shipping_spec import ShippingMethod
-from matriarch.kube.client import Object
 from matriarch.kube.listing import backups_of
 from matriarch.repository import spec as repository_spec
 from matriarch.resources.jobs.job import job_name
@@ -136,20 +136,24 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
     if isinstance(cluster, Verdict):
         return RestoreSourceState(verdict=cluster, physical=True)
     backups = [backup for backup in backups if backup.cluster == cluster]  # It may have pointed at another before.
-    if (
-        not backups
-        and restore.spec.recovery_target is not None
-        and (state := await _from_archive(restore, cluster, env))
-    ):
+    present = replace(SourceCluster.parse(await env.kube.get("DatabaseCluster", namespace, cluster)), schedule=name)
+    if _needs_archive(restore, backups, present) and (state := await _from_archive(restore, cluster, env)):
         return state
     return await _choose_scheduled(restore, name, backups, env)
+
+
+def _needs_archive(restore: Restore, backups: list[BackupRecord], cluster: SourceCluster) -> bool:
+    if (target := target_of(restore)) is None or cluster.archive_since is None:
+        return False
+    # Without Backups, the Job also explains a target that is too early.
+    return not backups or (cluster.archive_reaches(target) and not choose_for_target(backups, target, cluster).backup)
 
 
 async def _from_archive(restore: Restore, name: str, env: Env) -> RestoreSourceState | None:
     """Let the Job choose among the base backups of a cluster's archive. They outlast their Backup resources."""
     context = await gather(restore.metadata.namespace, name, env)
     cluster = context.cluster
-    if cluster is None or not has_archive_bases(context.cluster_object) or context.archive is None:
+    if cluster is None or context.archive is None:
         return None
     if (location := cluster_store_location(context, context.archive.name)) is None:
         return None
@@ -161,10 +165,6 @@ async def _from_archive(restore: Restore, name: str, env: Env) -> RestoreSourceS
         cluster=cluster,
         identity=identity(context),
     )
-
-
-def has_archive_bases(cluster: Object | None) -> bool:
-    return bool(status_of(cluster).get("backup", {}).get("bases", {}).get("backups"))
 
 
 async def cluster_of_schedule(env: Env, namespace: str, name: str) -> str | Verdict:

@@ -1,7 +1,7 @@
 """Choose the Backup for a restore that names none. Pure.
 
 The command, the REST API, a Restore from a schedule, `undo` and `recover` all call `choose_latest`, or
-`choose_backup` if they have a recovery target. These know only what the resources record. `restore/base_choice.py`
+`choose_for_target` if they have a recovery target. These know only what the resources record. `restore/base_choice.py`
 makes the same choice from a store's manifests and WAL.
 """
 
@@ -18,7 +18,7 @@ from matriarch.common.typed_time import to_rfc3339
 from matriarch.decide.backup import recovery_point
 from matriarch.decide.backup.emptied_cluster import emptying_of
 from matriarch.decide.backup.record import BackupRecord, finish_order, newest_backup
-from matriarch.decide.backup.recoverable import archive_store
+from matriarch.decide.backup.recoverable import archive_store, first_target
 from matriarch.decide.objects import Manifest, condition_of, parse_time, rfc3339, status_of
 from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.postgres.lsn import parse_lsn
@@ -46,10 +46,15 @@ class SourceCluster:
     """The end of its archived WAL, shipped changes or restore points."""
     is_archiving: bool = False
     lost_stores: frozenset[str] = frozenset()
+    archive_since: datetime | None = None
+    """The end of the archive's oldest base backup, which may have no Backup resource."""
+    schedule: str = ""
 
     @classmethod
     def parse(cls, cluster: Manifest | None) -> SourceCluster:
         status = status_of(cluster)
+        backup = status.get("backup") or {}
+        bases = (backup.get("bases") or {}).get("backups")
         return cls(
             created_at=parse_time((cluster or {}).get("metadata", {}).get("creationTimestamp")),
             system_identifier=status.get("systemIdentifier") or "",
@@ -57,7 +62,15 @@ class SourceCluster:
             changes_until=parse_time(recovery_point.end_of_changes(status)),
             is_archiving=_is_archiving(cluster),
             lost_stores=recovery_point.stores_with_losses(status),
+            archive_since=parse_time(first_target(bases[0])) if bases else None,
+            schedule=backup.get("schedule") or "",
         )
+
+    def archive_reaches(self, target: Target) -> bool:
+        """Return whether a Restore from the schedule can reach the target with what the store alone has."""
+        if self.archive_since is None or not self.schedule or target.kind == "immediate":
+            return False
+        return target.kind != "time" or datetime.fromisoformat(target.value) >= self.archive_since
 
     def has_data_of(self, backup: BackupRecord) -> bool:
         if backup.system_identifier:
@@ -72,9 +85,14 @@ def _is_archiving(cluster: Manifest | None) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class BackupChoice:
-    backup: BackupRecord
+    backup: BackupRecord | None
+    """None if the base backup has no resource. A Job then chooses it in the cluster's archive."""
     target: Target | None
     """None if the restore stops at the end of the Backup."""
+
+    def source(self, cluster: SourceCluster) -> Manifest:
+        """Return the Restore's `spec.source`."""
+        return {"backup": {"name": self.backup.name}} if self.backup else {"schedule": {"name": cluster.schedule}}
 
 
 def parse_target(requested: Manifest) -> Target | None:
@@ -96,6 +114,9 @@ def choose_latest(
     If `backups` is a selection, `history` has all Backups of the cluster, which show whether it was emptied.
     """
     current = of_current_data([backup for backup in backups if backup.is_complete], cluster)
+    has_archive = cluster.archive_reaches(LATEST)
+    if has_archive and not any(backup.is_good and cluster.has_data_of(backup) for backup in current):
+        return BackupChoice(None, LATEST)
     good = _require_good(current, _NO_BACKUP)
     newest = recovery_point.covering_backup(good, cluster.lost_stores) or good[-1]
     _refuse_replaced_data(newest, cluster)
@@ -116,6 +137,8 @@ def choose_latest(
         return BackupChoice(newest, LATEST)
 
     bases = [backup for backup in current if backup.is_physical and _is_beside_archive(backup, cluster)]
+    if has_archive and not any(backup.is_good for backup in bases):
+        return BackupChoice(None, LATEST)
     no_base = (
         f"The archive has the writes until {rfc3339(cluster.changes_until)}, but no good physical Backup is in its "
         f"store. To restore without the writes since {rfc3339(covered)}, name Backup {newest.name}."
@@ -138,6 +161,16 @@ def _latest_of_lost_cluster(good: Sequence[BackupRecord], newest: BackupRecord) 
         f"latest data in a store. Otherwise name {newest.name}, or {base.name} with the recovery target `latest`.",
         reason=Reason.BACKUP_AMBIGUOUS,
     )
+
+
+def choose_for_target(backups: Sequence[BackupRecord], target: Target, cluster: SourceCluster) -> BackupChoice:
+    """Prefer a Backup, but the archive keeps base backups for longer than their resources exist. Raises Refused."""
+    if not cluster.archive_reaches(target):
+        return BackupChoice(choose_backup(backups, target, cluster), target)
+    with suppress(Refused):
+        if cluster.has_data_of(backup := choose_backup(backups, target, cluster)):
+            return BackupChoice(backup, target)
+    return BackupChoice(None, target)
 
 
 def choose_backup(backups: Sequence[BackupRecord], target: Target | None, cluster: SourceCluster) -> BackupRecord:

@@ -11,7 +11,7 @@ compared as text.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from matriarch.common.records import Record
@@ -50,6 +50,11 @@ class ContinuousWal(Record, kw_only=True):
         return self.passes_through(base) and self.start <= parse_lsn(base["lsn"])
 
 
+def first_target(base: Status) -> str:
+    """Return the earliest time that a base backup certainly reaches. Its `finishedAt` is rounded down."""
+    return rfc3339(datetime.fromisoformat(base["finishedAt"]) + timedelta(seconds=1))
+
+
 def next_window(previous: Status | None, bases: Status | None, wal: ContinuousWal | None) -> dict[str, Any] | None:
     """Return `status.recoveryWindow`, given its previous value and `status.backup.bases`."""
     if not bases:
@@ -57,11 +62,11 @@ def next_window(previous: Status | None, bases: Status | None, wal: ContinuousWa
     backups = bases.get("backups") or ()
     periods = []
     if previous and previous["place"] == bases["place"]:
-        periods += [(b["finishedAt"], previous["until"]) for b in backups if b["finishedAt"] >= previous["since"]]
+        periods += [(since, previous["until"]) for since in map(first_target, backups) if since >= previous["since"]]
     if wal is not None and wal.place == bases["place"] and wal.until is not None:
         until = rfc3339(datetime.fromtimestamp(wal.until, UTC))
         open_end = wal.end + SEGMENT_SIZE  # A backup of an idle cluster's replica ends in the open segment.
-        periods += [(b["finishedAt"], until) for b in backups if wal.continues(b) and parse_lsn(b["lsn"]) < open_end]
+        periods += [(first_target(b), until) for b in backups if wal.continues(b) and parse_lsn(b["lsn"]) < open_end]
     if not (periods := [(since, until) for since, until in periods if since <= until]):
         return None
     since, until = max(sorted(periods), key=lambda period: period[1])
@@ -100,6 +105,8 @@ def recovery_windows(status: Status) -> list[tuple[str, str]]:
     place = (backup.get("bases") or live or {}).get("place")
     store: Status = next((entry for entry in backup.get("stores") or () if place and entry.get("place") == place), {})
     periods = [(period["since"], period["until"]) for period in (store.get("wal") or {}).get("windows") or ()]
+    # A backup without later WAL is a single instant, which the status rounds to a time before it.
+    periods = [(since, until) for since, until in periods if since < until]
     if live and live["place"] == place:
         # The store knows only when a segment arrived, which may be long after its last commit.
         periods = [(since, min(until, live["until"])) for since, until in periods if since <= live["until"]]

@@ -21,6 +21,7 @@ CHANGE_DELAY = timedelta(minutes=1)
 """Lets a change in several steps finish: a spec and its new Secret, or a new key and `matriarch keys rotate`."""
 DAILY = timedelta(days=1)
 OVERDUE_AFTER = timedelta(days=2)
+FIRST_ACCESS_PAUSE = timedelta(minutes=1)
 FIRST_PAUSE = timedelta(minutes=15)
 MAX_PAUSE = timedelta(hours=6)
 MAX_FROZEN_TIME = timedelta(days=3)
@@ -106,8 +107,8 @@ def due(facts: MaintenanceFacts) -> bool:
         return False
     if last.failures:
         # The cluster is unhealthy while its store is inaccessible, so the end of an outage must be noticed soon.
-        pause = FIRST_PAUSE if last.inaccessible else backoff(last.failures, FIRST_PAUSE, MAX_PAUSE)
-        return facts.now - last.finished >= pause
+        first, longest = (FIRST_ACCESS_PAUSE, FIRST_PAUSE) if last.inaccessible else (FIRST_PAUSE, MAX_PAUSE)
+        return facts.now - last.finished >= backoff(last.failures, first, longest)
     return (
         facts.asked
         or (facts.newest_backup is not None and facts.newest_backup > last.started)

@@ -11,6 +11,7 @@ from matriarch.common.errors import Refused
 from matriarch.decide.backup.choice import (
     SourceCluster,
     choose_backup,
+    choose_for_target,
     choose_latest,
     may_precede,
     parse_target,
@@ -140,15 +141,16 @@ def _from_backups(request: Request, diagnosis: Diagnosis) -> dict[str, Any]:
     # A named Backup may be of data that was replaced.
     present = diagnosis.cluster.source if diagnosis.cluster and request.backup is None else SourceCluster()
     backups = [backup for backup in diagnosis.backups if backup.is_complete and request.backup in (None, backup.name)]
-    if before is None and request.backup is None and any(backup.is_good for backup in backups):
+    has_data = present.archive_reaches(target) or any(backup.is_good for backup in backups)
+    if before is None and request.backup is None and has_data:
         choice = choose_latest(backups, present)
-        spec = {"source": {"backup": {"name": choice.backup.name}}}
+        spec = {"source": choice.source(present)}
         return {**spec, "recoveryTarget": recovery_target} if choice.target else spec
 
     replayable = [backup for backup in backups if _is_replayable(backup, diagnosis)]
     with suppress(Refused):
-        base = choose_backup(replayable, target, present)
-        return {"source": {"backup": {"name": base.name}}, "recoveryTarget": recovery_target}
+        source = choose_for_target(replayable, target, present).source(present)
+        return {"source": source, "recoveryTarget": recovery_target}
 
     # The store keeps a schedule's backups for longer than their Backup resources exist.
     scheduled = newest_backup(backup for backup in replayable if backup.is_good and backup.schedule)

@@ -58,7 +58,7 @@ async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cl
     present = SourceCluster.parse(await kube.get("DatabaseCluster", namespace, cluster))
     recovery_target = parse_target(request.given.get("recoveryTarget") or {})
     choice = find_resource(request.given["backupId"], backups, recovery_target, present)
-    spec = requests.restore_for(request, cluster, choice.backup.name)
+    spec = requests.restore_for(request, cluster, choice.source(present))
     if choice.target == LATEST:
         spec.setdefault("recoveryTarget", {"to": "latest"})
     return spec

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from typer.testing import CliRunner
@@ -20,7 +21,7 @@ from matriarch.cli.main import build_app
 from matriarch.cli.recover.diagnose import read_cluster
 from matriarch.common.errors import Refused
 from matriarch.controller.restore.latest import resolve_latest
-from matriarch.controller.restore.source import source_of
+from matriarch.controller.restore.source import RestoreSourceState, source_of
 from matriarch.controller.topology import restore as member_restore
 from matriarch.decide.backup.outcome import UNRESTORABLE
 from matriarch.decide.backup.record import SCHEDULE_LABEL, parse_backups
@@ -33,6 +34,7 @@ BUCKET = {"name": "s3", "s3": {"bucket": "backups", "credentials": {"secretName"
 DISK = {"name": "disk", "local": {"claimName": "disk"}}
 NOW = datetime(2026, 3, 2, tzinfo=UTC)
 LATEST = {"to": "latest"}
+ARCHIVE = "the archive, through the schedule"
 THE_STORE = "whichever the Job finds in the store"
 
 
@@ -83,6 +85,13 @@ def archived_until(hour: int, **more: Any) -> Object:
     return cluster(recoveryWindow={"store": "s3", "place": "s3://backups", "since": at(1), "until": at(hour)}, **more)
 
 
+def with_bases(system: str = "7") -> Object:
+    """The store has a base backup from two o'clock, whose resource is gone."""
+    base = {"id": "pruned", "finishedAt": at(2), "timeline": 1, "lsn": "0/2000000"}
+    bases = {"store": "s3", "place": "s3://backups", "backups": [base]}
+    return archived_until(12, systemIdentifier=system, backup={"bases": bases, "schedule": "nightly"})
+
+
 def shipped_until(hour: int) -> Object:
     return cluster(sqlite={"shipping": {"store": "s3", "shippedUntil": at(hour)}})
 
@@ -130,11 +139,12 @@ class Case:
 
     def describe(self, spec: Object) -> str:
         added = spec.get("recoveryTarget") == LATEST and self.target is None
-        return spec["source"]["backup"]["name"] + ("+" if added else "")
+        name = spec["source"]["backup"]["name"] if "backup" in spec["source"] else ARCHIVE
+        return name + ("+" if added else "")
 
     @property
     def has_members(self) -> bool:
-        return "members" in self.backups[0]["status"]
+        return any("members" in backup["status"] for backup in self.backups)
 
 
 FIRST = physical("first", 1)
@@ -178,6 +188,13 @@ CASES = {
     "no target takes a restore point": Case(WRITERS, None, "second+", parent(restorePoints={"coveredUntil": at(6)})),
     "no target and only the bad": Case(BAD, None, "BackupNotFound", None),
     "no target after an emptying": Case([DUMP, logical("empty", 8, rows=0)], None, "BackupAmbiguous", None),
+    "no target without resources": Case([], None, f"{ARCHIVE}+", with_bases()),
+    "no target and only a logical resource": Case([DUMP], None, f"{ARCHIVE}+", with_bases()),
+    "no target and only resources of replaced data": Case(GOOD, None, f"{ARCHIVE}+", with_bases("8")),
+    "a time without resources": Case([], {"time": at(4)}, ARCHIVE, with_bases()),
+    "a time before the oldest resource": Case([SECOND], {"time": at(4)}, ARCHIVE, with_bases()),
+    "a time after the data was replaced": Case([FIRST], {"time": at(4)}, ARCHIVE, with_bases("8")),
+    "a time before the data was replaced": Case([REPLACED], {"time": at(1)}, "replaced", with_bases()),
     "latest needs a physical one": Case(GOOD, LATEST, "second", cluster()),
     "latest skips the bad": Case([*GOOD, *BAD], LATEST, "second", cluster()),
     "latest and only the bad": Case(BAD, LATEST, "BackupNotFound", cluster()),
@@ -244,14 +261,19 @@ async def test_a_restore_of_the_latest_data_of_a_schedule(case: Case) -> None:
 
 
 @table(lambda case: case.target is not None)
-async def test_a_restore_from_a_schedule(case: Case) -> None:
+async def test_a_restore_from_a_schedule(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    archive = RestoreSourceState(backup=ARCHIVE)
+    monkeypatch.setattr("matriarch.controller.restore.source._from_archive", AsyncMock(return_value=archive))
     restore = Restore.model_validate(case.restore)
     env: Any = SimpleNamespace(kube=case)
     if case.has_members:
         assert (await member_restore._source(restore, env))["metadata"]["name"] == case.expected
         return
     source = await source_of(restore, env)
-    names = {backup.file: backup.name for backup in parse_backups(case.backups)} | {"latest": THE_STORE}
+    names = {backup.file: backup.name for backup in parse_backups(case.backups)} | {
+        "latest": THE_STORE,
+        ARCHIVE: ARCHIVE,
+    }
     chosen = source.verdict.reason if source.verdict else names[source.backup]
 
     # Unlike the others, a Restore can wait for a Backup, and can search the store for one whose resource is gone.

@@ -26,6 +26,7 @@ NOW = datetime(2026, 11, 25, tzinfo=UTC)
 MINUTE = timedelta(minutes=1)
 HOUR = timedelta(hours=1)
 RAN = LastRun(started=NOW - HOUR, finished=NOW - 50 * MINUTE)
+DENIED = replace(RAN, finished=NOW - 2 * MINUTE, inaccessible=True)
 FACTS = MaintenanceFacts(now=NOW, filled=True, newest_backup=NOW - 2 * HOUR, busy=False, last=RAN)
 
 
@@ -45,6 +46,8 @@ FACTS = MaintenanceFacts(now=NOW, filled=True, newest_backup=NOW - 2 * HOUR, bus
         pytest.param({"last": replace(RAN, finished=None), "newest_backup": NOW}, False, id="already running"),
         pytest.param({"last": replace(RAN, failures=1), "newest_backup": NOW}, True, id="failed a while ago"),
         pytest.param({"last": replace(RAN, failures=9), "newest_backup": NOW}, False, id="repeated failures back off"),
+        pytest.param({"last": replace(DENIED, failures=1)}, True, id="a short denial is checked again soon"),
+        pytest.param({"last": replace(DENIED, failures=4)}, False, id="a long denial backs off"),
         pytest.param({"last": replace(RAN, failures=999, finished=NOW - MAX_PAUSE)}, True, id="backoff is bounded"),
         pytest.param({"last": replace(RAN, started=NOW + 9 * DAILY)}, True, id="clock was corrected"),
         pytest.param(

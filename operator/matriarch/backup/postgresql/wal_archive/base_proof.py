@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from matriarch.common.errors import Refused
 from matriarch.repository import catalog
 from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
@@ -24,6 +25,8 @@ class BaseFinder:
         known = index.get(self._base.body.id) if self._base and index.keys == self._keys else None
         if known is None or not inspector.inspect(known).is_good:
             known = inspector.first_good(manifest for manifest in index.walk() if manifest.body.physical is not None)
+        if known is None and (refused := [each.error for each in index.broken if isinstance(each.error, Refused)]):
+            raise refused[0]  # A denial shows no loss.
         self._keys = list(index.keys)
         self._base = known
         return known

@@ -17,8 +17,8 @@ FAILOVER = parse_history(2, "1\t0/5000100\tno recovery target specified\n")
 PREVIOUS = {"store": "s3", "place": "here", "since": "1970-01-01T00:02:00Z", "until": "1970-01-01T00:03:00Z"}
 
 
-def minute(number):
-    return f"1970-01-01T00:{number:02}:00Z"
+def minute(number, second=0):
+    return f"1970-01-01T00:{number:02}:{second:02}Z"
 
 
 def archive(store, segments):
@@ -56,7 +56,7 @@ def test_the_window_grows_only_along_unbroken_wal(segments, history, known, wind
     wal = ArchiveScan(archive(MemoryStore(), segments), "here", history).advance({}, 540.0)
     wal = wal and msgspec.convert(msgspec.to_builtins(wal), ContinuousWal)
     status = {"recoveryWindow": next_window(PREVIOUS, known, wal), "backup": {"bases": known}}
-    assert recovery_windows(status) == ([tuple(map(minute, window))] if window else [])
+    assert recovery_windows(status) == ([(minute(window[0], second=1), minute(window[1]))] if window else [])
     assert next_gap(None, known, wal, datetime.now(UTC)) is None
     assert bool(next_gap(None, known, wal, datetime.now(UTC) + timedelta(minutes=2))) == has_gap
 
