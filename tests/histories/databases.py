@@ -21,6 +21,12 @@ TABLE = "app_orders"  # Every write changes it, and a table restore asks for it.
 TABLE_COPY = "earlier"  # that restore's schema, or on SQLite its prefix
 MAJOR = 17  # the first version with `undo`
 
+SCHEMA = f"""
+CREATE TABLE {TABLE} (id bigint PRIMARY KEY, note text);
+CREATE TABLE app_items (id int PRIMARY KEY, note text);
+WITH RECURSIVE numbers(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < 400)
+INSERT INTO app_items SELECT n, 'new' FROM numbers;
+"""
 _CRASH = """
 import os, sqlite3, sys
 connection = sqlite3.connect(sys.argv[1], timeout=60)
@@ -28,7 +34,7 @@ connection.execute("PRAGMA cache_size = 1")
 connection.execute("UPDATE app_items SET note = hex(randomblob(900))")
 os._exit(1)
 """
-_DIGESTS = """
+DIGESTS = """
 SELECT tablename,
     md5(query_to_xml(format('SELECT * FROM %I.%I ORDER BY 1', schemaname, tablename), true, false, '')::text)
 FROM pg_tables WHERE schemaname = '{schema}' AND starts_with(tablename, 'app_')
@@ -124,26 +130,24 @@ class Postgresql:
         return self.server.sql(script)
 
     def state(self) -> State:
-        return _parsed(self.sql(_DIGESTS.format(schema="public")))
+        return _parsed(self.sql(DIGESTS.format(schema="public")))
 
     def access(self) -> object:
         return self.server.sql(_ACCESS, database="postgres")
 
     def take_copy(self) -> State:
         """Read what was restored to `copy_url`, and delete it."""
-        state = _parsed(self._spare.sql(_DIGESTS.format(schema="public"), database="copy"))
-        self._spare.sql("DROP DATABASE copy WITH (FORCE)", database="postgres")
-        return state
+        return take_copy_from(self._spare)
 
     def take_table(self) -> State:
-        return _parsed(self.sql(f"{_DIGESTS.format(schema=TABLE_COPY)}; DROP SCHEMA {TABLE_COPY} CASCADE"))
+        return _parsed(self.sql(f"{DIGESTS.format(schema=TABLE_COPY)}; DROP SCHEMA {TABLE_COPY} CASCADE"))
 
     def take_directory(self, data: Path) -> State:
         """Read a restored data directory in single-user mode, and delete it."""
         account = self.server.account
         if account:
             subprocess.run(["chown", "-R", f"{account['user']}", data], check=True, timeout=PATIENCE)
-        query = " ".join(_DIGESTS.format(schema="public").split())
+        query = " ".join(DIGESTS.format(schema="public").split())
         script = f"COPY ({query}) TO '{data}/state' (DELIMITER '|')\n"
         command = [self.server.programs / "postgres", "--single", "-D", data, "shop"]
         subprocess.run(command, input=script, text=True, capture_output=True, check=True, timeout=PATIENCE, **account)
@@ -170,6 +174,12 @@ def start_server(folder: Path, clock: Clock) -> Postgres:
     server = Postgres(programs_of(MAJOR), folder, "autovacuum = off\nmax_wal_size = 128MB", clock.environment)
     server.start()
     return server
+
+
+def take_copy_from(spare: Postgres) -> State:
+    state = _parsed(spare.sql(DIGESTS.format(schema="public"), database="copy"))
+    spare.sql("DROP DATABASE copy WITH (FORCE)", database="postgres")
+    return state
 
 
 def _parsed(lines: list[str]) -> State:

@@ -13,7 +13,7 @@ import secrets
 from dataclasses import replace
 
 from tests.histories import laws
-from tests.histories.databases import TABLE
+from tests.histories.databases import SCHEMA, TABLE
 from tests.histories.record import NO_DATABASE, Change
 from tests.histories.restores import Request, by_command
 from tests.histories.statements import read_backups, read_statement
@@ -22,12 +22,6 @@ from tests.histories.world import ROUND, DatabaseLost, Law, World
 from tests.support.clock import DAY, MINUTE
 from tests.support.serve import BACKUPS
 
-_SCHEMA = f"""
-CREATE TABLE {TABLE} (id bigint PRIMARY KEY, note text);
-CREATE TABLE app_items (id int PRIMARY KEY, note text);
-WITH RECURSIVE numbers(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM numbers WHERE n < 400)
-INSERT INTO app_items SELECT n, 'new' FROM numbers;
-"""
 _OUTAGE_RESTORE_SECONDS = 120  # The probe of the failing store may take 15 s. The rest is for a slow machine.
 
 
@@ -348,7 +342,7 @@ def _write_migrations(world: World, tables: tuple[str, ...]) -> None:
     folder = world.machine.project.folder / "migrations"
     for file in folder.iterdir():
         file.unlink()
-    (folder / "00000_schema.sql").write_text(_SCHEMA)
+    (folder / "00000_schema.sql").write_text(SCHEMA)
     for table in tables:
         if number := table.partition("app_migration_")[2]:
             (folder / f"{number}_table.sql").write_text(f"CREATE TABLE {table} (id int PRIMARY KEY);")

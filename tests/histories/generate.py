@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import random
 
-from tests.histories.history import POSTGRESQL, SQLITE, History
+from tests.histories.history import CLUSTER, POSTGRESQL, SQLITE, History
 
 # The weight of each event. A word such as `a|b` is a choice, and STORE is one of the history's stores.
 _BOTH = {
@@ -45,6 +45,24 @@ _BY_ENGINE = {
     },
 }
 _WITH_TWO_STORES = {"outage STORE down|silent restore": 1}
+_CLUSTER = {
+    "write": 14,
+    "ddl create|alter|drop": 6,
+    "failover": 4,
+    "switchover": 3,
+    "edit setting|restart|instances": 3,
+    "backup logical|physical|incremental|incremental": 6,
+    "schedule often|rarely": 1,
+    "delete_backup_resources": 1,
+    "drill": 0.7,
+    "restore resource|command|store latest|time|backup copy": 1.5,  # Every tenth step makes another.
+    "restore resource|command latest|time|backup place": 1.7,
+    "apply_again kept|lost": 1.5,
+    "acknowledge_loss": 1,
+    "damage delete everything|base|manifest|changes": 2.5,
+    "damage corrupt base|changes": 0.7,
+    "damage deny reads": 0.5,
+}
 
 
 def generate(engine: str, seed: int, steps: int) -> History:
@@ -52,9 +70,12 @@ def generate(engine: str, seed: int, steps: int) -> History:
     chance = random.Random(f"{engine} {seed}")
     stores = chance.choice([("folder",), ("bucket",), ("folder", "bucket")])
     retention_days = chance.choice([2, 3, 7])
-    usual = _BOTH | _BY_ENGINE[engine] | (_WITH_TWO_STORES if len(stores) > 1 else {})
+    if engine == CLUSTER:
+        stores = ("bucket",)
+    usual = _usual_weights(engine, stores)
     # Some faults need many events of one kind, and none of another. So each seed has its own mix.
-    weights = [weight * chance.choice([0.1, 1, 1, 3]) for weight in usual.values()]
+    factors = [0.5, 1, 1.5] if engine == CLUSTER else [0.1, 1, 1, 3]  # A cluster's slow events must stay rare.
+    weights = [weight * chance.choice(factors) for weight in usual.values()]
     if seed % 2 == 0:  # Damage excuses some failures, and suspends retention.
         weights = [0 if _is_damage(pattern) else weight for pattern, weight in zip(usual, weights, strict=True)]
     events = []
@@ -65,13 +86,19 @@ def generate(engine: str, seed: int, steps: int) -> History:
     return History(engine, stores, retention_days, tuple(events))
 
 
+def _usual_weights(engine: str, stores: tuple[str, ...]) -> dict[str, float]:
+    if engine == CLUSTER:
+        return _CLUSTER
+    return _BOTH | _BY_ENGINE[engine] | (_WITH_TWO_STORES if len(stores) > 1 else {})
+
+
 def _is_damage(pattern: str) -> bool:
     return pattern.startswith(("damage", "lose_database corrupt"))
 
 
 def all_kinds(engine: str) -> set[str]:
     """Return the kinds of event that a search should cover."""
-    patterns = [*_BOTH, *_BY_ENGINE[engine], *_WITH_TWO_STORES]
+    patterns = _usual_weights(engine, ("folder", "bucket"))
     choices = ([word.split("|") for word in pattern.split()] for pattern in patterns)
     return {kind_of(" ".join(words)) for choice in choices for words in itertools.product(*choice)}
 

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 SQLITE = "sqlite"
 POSTGRESQL = "postgresql"
-ENGINES = (SQLITE, POSTGRESQL)
+CLUSTER = "cluster"  # PostgreSQL on Kubernetes, with the events in cluster/
+ENGINES = (SQLITE, POSTGRESQL, CLUSTER)
 
 
 @dataclass(frozen=True, slots=True)

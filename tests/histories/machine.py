@@ -27,6 +27,8 @@ _MAX_BUSY_SECONDS = 60.0
 class Machine:
     """The product runs with its default intervals. Only the clock's jumps make a history fast."""
 
+    store_options: tuple[str, ...] = ()  # The project's settings name the stores.
+
     def __init__(self, history: History, top: Path, checkout: Checkout, cleanup: contextlib.ExitStack) -> None:
         self.history = history
         self.top = top

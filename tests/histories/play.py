@@ -9,10 +9,14 @@ import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
+from types import ModuleType
 
 from tests.compat.release import Checkout
 from tests.histories import events, laws
-from tests.histories.history import History
+from tests.histories.cluster import events as cluster_events
+from tests.histories.cluster import laws as cluster_laws
+from tests.histories.cluster.machine import ClusterMachine
+from tests.histories.history import CLUSTER, History
 from tests.histories.machine import Machine
 from tests.histories.world import DatabaseLost, Law, Violation, World
 from tests.support.clock import DAY
@@ -38,7 +42,8 @@ def play(history: History, checkout: Checkout, stops_at: Callable[[Violation], b
     top.chmod(0o755)  # for PostgreSQL's account
     try:
         with contextlib.ExitStack() as cleanup, contextlib.suppress(DatabaseLost):
-            world = World(Machine(history, top, checkout, cleanup))
+            machine_type = ClusterMachine if history.engine == CLUSTER else Machine
+            world = World(machine_type(history, top, checkout, cleanup))
             for world.step, event in enumerate(("begin", *history.events)):
                 _take_step(world, event)
                 if any(map(stops_at, world.violations)):
@@ -54,12 +59,19 @@ def play(history: History, checkout: Checkout, stops_at: Callable[[Violation], b
         shutil.rmtree(top, ignore_errors=True)
 
 
+def events_of(engine: str) -> ModuleType:
+    return cluster_events if engine == CLUSTER else events
+
+
 def _take_step(world: World, event: str) -> None:
     machine = world.machine
     machine.log(f"STEP {world.step}: {event}")
     name, *arguments = event.split()
     earlier = world.statement.ranges
-    getattr(events, name)(world, *arguments)
+    getattr(events_of(machine.history.engine), name)(world, *arguments)
+    if machine.history.engine == CLUSTER:
+        cluster_laws.check_all(world, earlier)
+        return
     laws.check_all(world, earlier)
     if machine.serve is not None and "Traceback" in machine.serve.output:
         world.report(Law.COMMANDS_WORK, "serve logs a traceback", machine.serve.output[-900:])

@@ -54,19 +54,22 @@ def by_command(world: World, request: Request) -> Outcome:
         options += ("--backup", request.backup.name)
     started = world.now()
     try:
-        result = machine.project.attempt("restore", *options, timeout=request.timeout)
+        result = machine.project.attempt("restore", *machine.store_options, *options, timeout=request.timeout)
     except subprocess.TimeoutExpired:
         return Outcome(started, None, f"no result after {request.timeout} s", "NoResult")
     message = result.stderr + result.stdout
     if result.returncode != 0:
         return Outcome(started, None, message, reason_of(result.stderr))
-    read = {
-        "copy": database.take_copy,
-        "place": lambda: _record_replacement(world, started),
-        "table": database.take_table,
-        "directory": lambda: database.take_directory(directory),
-    }[request.into]
-    return Outcome(started, read(), message, is_warned="warning" in result.stderr)
+    match request.into:
+        case "copy":
+            state = database.take_copy()
+        case "place":
+            state = record_replacement(world, started)
+        case "table":
+            state = database.take_table()
+        case _:
+            state = database.take_directory(directory)
+    return Outcome(started, state, message, is_warned="warning" in result.stderr)
 
 
 def by_rest(world: World, request: Request) -> Outcome:
@@ -84,10 +87,10 @@ def by_rest(world: World, request: Request) -> Outcome:
         return Outcome(started, None, str(operation), operation.get("reason") or "Failed")
     if request.into == "copy":
         return Outcome(started, machine.database.take_neighbour("served"), operation["message"])
-    return Outcome(started, _record_replacement(world, started), operation["message"])
+    return Outcome(started, record_replacement(world, started), operation["message"])
 
 
-def _record_replacement(world: World, started: float) -> State:
+def record_replacement(world: World, started: float) -> State:
     state = world.machine.database.state()
     world.record.changes.append(Change(started + _LEAD, world.now(), state))
     world.mark()

@@ -58,7 +58,7 @@ def read_statement(machine: Machine) -> Statement:
 
 def read_backups(machine: Machine, method: str = "logical") -> list[Backup]:
     """Return those of all stores, the newest first."""
-    listing = _document(machine, "backups")
+    listing = _document(machine, "backups", *machine.store_options)
     entries = [entry for store in listing.get("stores", [listing]) for entry in store.get("backups", [])]
     backups = [
         Backup(entry["name"], from_text(entry["started"]), from_text(entry["finished"]))

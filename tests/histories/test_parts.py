@@ -10,9 +10,9 @@ import time
 
 import pytest
 
-from tests.histories import events
 from tests.histories.generate import all_kinds, generate, kind_of
 from tests.histories.history import ENGINES, History
+from tests.histories.play import events_of
 from tests.histories.record import NO_DATABASE, Change, Record
 from tests.support.clock import DAY, Clock
 
@@ -29,7 +29,7 @@ def test_seeds_cover_every_event_with_arguments_that_it_takes(engine):
     generated = {event for seed in range(1, 41) for event in generate(engine, seed, 100).events}
     assert set(map(kind_of, generated)) == all_kinds(engine)
     for name, *arguments in map(str.split, generated):
-        inspect.signature(getattr(events, name)).bind("world", *arguments)
+        inspect.signature(getattr(events_of(engine), name)).bind("world", *arguments)
 
 
 def test_a_seed_and_its_printed_form_give_the_same_history():

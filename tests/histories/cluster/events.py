@@ -1,0 +1,198 @@
+"""What can happen to a cluster with a WAL archive. As on one server, every event is valid in every state."""
+
+from __future__ import annotations
+
+import math
+import re
+from dataclasses import replace
+from functools import partial
+
+from dev.clients.kubectl import has_condition, wait
+from tests.e2e.inside import crash_instance
+from tests.histories import events
+from tests.histories.cluster import laws
+from tests.histories.cluster.machine import NAME, PATIENCE, RARELY
+from tests.histories.cluster.restores import good_backups, in_kubernetes
+from tests.histories.databases import SCHEMA
+from tests.histories.laws import choose_time, looking_is_harmless
+from tests.histories.record import NO_DATABASE, Change
+from tests.histories.restores import Outcome, Request, record_replacement
+from tests.histories.verdicts import judge
+from tests.histories.world import Law, World
+
+ddl = events.ddl
+
+
+def begin(world: World) -> None:
+    """Precedes every history."""
+    world.machine.apply()
+    with world.changing():
+        world.machine.database.sql(SCHEMA)
+    schedule(world, "rarely")  # The first backup starts at once.
+
+
+def write(world: World) -> None:
+    world.write()
+
+
+# Instances
+
+
+def failover(world: World) -> None:
+    """The last commit is in the open segment, which only the next primary can archive."""
+    cluster = world.machine.cluster
+    world.suspects.append(world.write())
+    epoch = cluster.epoch()
+    crashed = cluster.primary
+    crash_instance(cluster, crashed)
+    read_pod = partial(cluster.kubectl.get, "pod", crashed, cluster.namespace)
+    wait("another epoch", lambda: cluster.epoch() > epoch, timeout=PATIENCE, show=cluster.describe)
+    wait("the new Pod", lambda: has_condition(read_pod(), "Ready"), timeout=PATIENCE, poll=1)
+    _settle_without_loss(world)
+
+
+def switchover(world: World) -> None:
+    cluster = world.machine.cluster
+    world.suspects.append(world.write())
+    target = next(name for name in cluster.instances() if name != cluster.primary)
+    cluster.hand_over(target)
+    cluster.wait_primary(target, timeout=PATIENCE)
+    cluster.patch({"primary": None})
+    _settle_without_loss(world)
+
+
+def edit(world: World, what: str) -> None:
+    """Change a `setting` that is reloaded, one that needs a `restart`, or the number of `instances`."""
+    spec = world.machine.spec
+    if what == "instances":
+        spec["instances"] = 3 if spec["instances"] == 2 else 2
+    elif what == "setting":
+        spec["parameters"]["work_mem"] = f"{4096 + world.next_serial()}kB"
+    else:
+        spec["parameters"]["max_connections"] = str(world.random.choice([60, 80, 120, 140]))
+    world.machine.apply()
+    _settle_without_loss(world)
+
+
+def apply_again(world: World, volumes: str) -> None:
+    """Delete the cluster and apply its manifest. Its volumes are `kept`, or `lost` with all its Backup resources."""
+    machine = world.machine
+    world.write()
+    if volumes == "kept":
+        machine.delete("databasecluster", NAME)
+        machine.apply()
+        _settle_without_loss(world)
+        return
+    world.statement = laws.read_statement(machine)
+    lost = world.now()
+    machine.delete("backupschedule,backup,restore", "--all")
+    machine.delete_with_volumes(NAME)
+    machine.apply_schedule(RARELY)
+    machine.apply()
+    world.record.changes.append(Change(lost, world.now(), NO_DATABASE))
+    outcome = Outcome(lost, record_replacement(world, lost), "The cluster was rebuilt.")
+    if fault := judge(world, Request(), outcome):
+        world.report(Law.STATED_IS_RESTORABLE, f"in a rebuild, {fault.kind}", fault.detail)
+    world.window_since = world.now()
+
+
+def _settle_without_loss(world: World) -> None:
+    world.machine.await_settled()
+    if world.machine.database.state() != world.record.changes[-1].state:
+        world.report(Law.COMMANDS_WORK, "an acknowledged commit is lost")
+    world.suspects.append(world.write())
+
+
+# The user's commands and resources
+
+
+def backup(world: World, how: str) -> None:
+    options = ("--method", "physical", "--incremental") if how == "incremental" else ("--method", how)
+    with looking_is_harmless(world):
+        result = world.machine.project.attempt("backup", NAME, "-n", world.machine.namespace, *options)
+    if result.returncode != 0:
+        world.report(Law.COMMANDS_WORK, f"a {how} backup fails", result.stderr)
+
+
+def schedule(world: World, when: str) -> None:
+    """Backups that run `often` overlap the other events, and so does their retention."""
+    world.machine.apply_schedule("*/4 * * * *" if when == "often" else RARELY)
+
+
+def delete_backup_resources(world: World) -> None:
+    for each in good_backups(world.machine):
+        world.machine.delete("backup", each.name)
+
+
+def drill(world: World) -> None:
+    with looking_is_harmless(world):
+        world.run("drill", NAME, "-n", world.machine.namespace)
+
+
+def restore(world: World, entry: str, source: str, into: str) -> None:
+    """Through one of `restores.ENTRIES`, restore `latest`, a `time` or a `backup`, into a `copy` or in `place`."""
+    machine = world.machine
+    world.statement = laws.read_statement(machine)
+    request = Request(into=into)
+    if source == "time":
+        request = replace(request, time=choose_time(world))
+    elif source == "backup" and (backups := good_backups(machine)):
+        request = replace(request, backup=world.random.choice(backups[:2]))
+    folder = machine.folder
+    if fault := judge(world, request, in_kubernetes(world, entry, request)):
+        world.report(Law.ONE_CHOICE, f"through the {entry}, {fault.kind}", fault.detail)
+    if machine.folder != folder:
+        world.window_since = world.now()
+
+
+def acknowledge_loss(world: World) -> None:
+    """Set the annotation that the problem names."""
+    machine = world.machine
+    for message in laws.losses(laws.read_statement(machine)):
+        if annotation := re.search(r"matriarch\.dev/[\w-]+=[\w,:-]+", message):
+            machine.kubectl.run("annotate", "--overwrite", "dbc", NAME, "-n", machine.namespace, annotation[0])
+            deadline = world.now() + laws.NOTICE_SECONDS
+            if not laws.await_statement(world, lambda now, old=message: old not in laws.losses(now), deadline):
+                world.report(Law.COMMANDS_WORK, "an acknowledged loss is still reported", message)
+
+
+# The bucket
+
+
+def damage(world: World, how: str, kind: str) -> None:
+    """`delete` or `corrupt` what the newest state needs, or `deny reads`. Only a drill can meet changed bytes."""
+    machine = world.machine
+    world.is_disturbed = True
+    laws.protection_repairs_itself(world)  # Now there is WAL after the newest base backup.
+    world.suspects.append(world.marks[-1])
+    world.damage.injected += 1
+    world.is_disturbed = True
+    if how == "deny":
+        with machine.bucket.denying_reads():
+            deadline = world.now() + laws.NOTICE_SECONDS
+            if not laws.await_statement(world, lambda now: now.until is now.served_until is None, deadline):
+                world.report(Law.KNOWN_DAMAGE_COUNTS, "a time is stated without access", str(world.statement))
+        return
+
+    for key in _needed_objects(world, kind):
+        machine.log(f"{how} {key}")
+        getattr(machine.bucket, how)(key)
+    world.window_since = math.inf
+    world.damage.is_unrepaired = True
+    world.damage.must_be_reported = how == "delete"
+    if how == "corrupt" and world.run("drill", NAME, "-n", machine.namespace) is not None:
+        world.report(Law.KNOWN_DAMAGE_COUNTS, "a drill passes over damage")
+    laws.loss_is_noticed(world, since=world.now())
+
+
+def _needed_objects(world: World, kind: str) -> list[str]:
+    machine = world.machine
+    base = machine.cluster.status()["backup"]["bases"]["backups"][-1]["id"]
+    if kind == "everything":
+        return machine.bucket.objects(machine.folder, "*")
+    pattern = {
+        "base": f"physical/{base}/*.pack.*",
+        "manifest": f"manifests/*-{base}.json",
+        "changes": f"wal/*/{'?' * 24}.zst*",
+    }[kind]
+    return machine.bucket.objects(machine.folder, pattern)[-1:]
