@@ -18,7 +18,7 @@ from matriarch.common.typed_time import to_rfc3339
 from matriarch.decide.backup import recovery_point
 from matriarch.decide.backup.emptied_cluster import emptying_of
 from matriarch.decide.backup.record import BackupRecord, finish_order, newest_backup
-from matriarch.decide.backup.recoverable import archive_store, first_target
+from matriarch.decide.backup.recoverable import archive_store, first_target, recovery_windows
 from matriarch.decide.objects import Manifest, condition_of, parse_time, rfc3339, status_of
 from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.postgres.lsn import parse_lsn
@@ -47,14 +47,16 @@ class SourceCluster:
     is_archiving: bool = False
     lost_stores: frozenset[str] = frozenset()
     archive_since: datetime | None = None
-    """The end of the archive's oldest base backup, which may have no Backup resource."""
+    """The earliest time that the archive restores, perhaps from a base backup without a Backup resource."""
     schedule: str = ""
 
     @classmethod
     def parse(cls, cluster: Manifest | None) -> SourceCluster:
         status = status_of(cluster)
         backup = status.get("backup") or {}
-        bases = (backup.get("bases") or {}).get("backups")
+        bases = (backup.get("bases") or {}).get("backups") or ()
+        # A period before a gap is stated too, although its base backup no longer counts as good.
+        starts = [*map(first_target, bases), *(since for since, _ in recovery_windows(status))]
         return cls(
             created_at=parse_time((cluster or {}).get("metadata", {}).get("creationTimestamp")),
             system_identifier=status.get("systemIdentifier") or "",
@@ -62,7 +64,7 @@ class SourceCluster:
             changes_until=parse_time(recovery_point.end_of_changes(status)),
             is_archiving=_is_archiving(cluster),
             lost_stores=recovery_point.stores_with_losses(status),
-            archive_since=parse_time(first_target(bases[0])) if bases else None,
+            archive_since=parse_time(min(starts)) if bases else None,
             schedule=backup.get("schedule") or "",
         )
 

@@ -86,7 +86,7 @@ def archived_until(hour: int, **more: Any) -> Object:
 
 
 def with_bases(system: str = "7") -> Object:
-    """The store has a base backup from two o'clock, whose resource is gone."""
+    """The window begins at one o'clock, but only the base backup of two is still good. Neither has a resource."""
     base = {"id": "pruned", "finishedAt": at(2), "timeline": 1, "lsn": "0/2000000"}
     bases = {"store": "s3", "place": "s3://backups", "backups": [base]}
     return archived_until(12, systemIdentifier=system, backup={"bases": bases, "schedule": "nightly"})
@@ -194,7 +194,8 @@ CASES = {
     "a time without resources": Case([], {"time": at(4)}, ARCHIVE, with_bases()),
     "a time before the oldest resource": Case([SECOND], {"time": at(4)}, ARCHIVE, with_bases()),
     "a time after the data was replaced": Case([FIRST], {"time": at(4)}, ARCHIVE, with_bases("8")),
-    "a time before the data was replaced": Case([REPLACED], {"time": at(1)}, "replaced", with_bases()),
+    "a time before the data was replaced": Case([REPLACED], {"time": "2026-03-01T00:30:00Z"}, "replaced", with_bases()),
+    "a time before a gap": Case([unrestorable(FIRST), SECOND], {"time": "2026-03-01T01:30:00Z"}, ARCHIVE, with_bases()),
     "latest needs a physical one": Case(GOOD, LATEST, "second", cluster()),
     "latest skips the bad": Case([*GOOD, *BAD], LATEST, "second", cluster()),
     "latest and only the bad": Case(BAD, LATEST, "BackupNotFound", cluster()),
