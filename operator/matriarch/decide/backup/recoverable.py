@@ -22,6 +22,9 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
 Status = Mapping[str, Any]
 
+BASE_MISSING = "BaseBackupMissing"
+UNREADABLE = "ArchiveUnreadable"
+"""Reasons of `status.recoveryFault`; see `proof.py`."""
 GAP_GRACE = 90.0
 """Seconds in which another instance may still archive a missing segment."""
 
@@ -104,7 +107,11 @@ def recovery_windows(status: Status) -> list[tuple[str, str]]:
     live = status.get("recoveryWindow")
     place = (backup.get("bases") or live or {}).get("place")
     store: Status = next((entry for entry in backup.get("stores") or () if place and entry.get("place") == place), {})
-    periods = [(period["since"], period["until"]) for period in (store.get("wal") or {}).get("windows") or ()]
+    checked = store.get("wal") or {}
+    fault = status.get("recoveryFault")
+    if fault and (fault["reason"] == UNREADABLE or checked.get("checkedAt", "") < fault["since"]):
+        return []  # After a loss, only the next store check shows what remains.
+    periods = [(period["since"], period["until"]) for period in checked.get("windows") or ()]
     # A backup without later WAL is a single instant, which the status rounds to a time before it.
     periods = [(since, until) for since, until in periods if since < until]
     if live and live["place"] == place:

@@ -13,16 +13,13 @@ from typing import Any
 
 from matriarch.decide.backup.encryption import has_only_key
 from matriarch.decide.backup.record import BackupRecord, finish_order
-from matriarch.decide.backup.recoverable import archive_store
+from matriarch.decide.backup.recoverable import BASE_MISSING, UNREADABLE, archive_store
 from matriarch.decide.objects import condition_of, parse_time, rfc3339
 
 Status = Mapping[str, Any]
 
 MAX_LINK_LAG = timedelta(seconds=15)
 """A link with less lag counts as current, so the recovery point stays this far behind the writers' archives."""
-BASE_MISSING = "BaseBackupMissing"
-UNREADABLE = "ArchiveUnreadable"
-"""Reasons of `status.recoveryFault`; see `proof.py`."""
 _UNREADABLE_STORE = frozenset({
     "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured", "StoreInaccessible",
     "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",

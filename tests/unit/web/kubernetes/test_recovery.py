@@ -41,3 +41,15 @@ def test_the_windows_end_where_the_last_primary_reported(inspected: Any, windows
     found = recovery.recovery(cluster(*inspected), BACKUPS, [], [])
     assert found["windows"] == [{"start": day(start), "end": day(end)} for start, end in windows]
     assert (found["oldestBackupAt"], found["newestBackupAt"]) == (day(1), day(12))
+
+
+@pytest.mark.parametrize(
+    ("reason", "checked", "is_stated"),
+    [("BaseBackupMissing", 20, False), ("BaseBackupMissing", 22, True), ("ArchiveUnreadable", 22, False)],
+)
+def test_after_a_fault_only_a_later_check_states_a_window(reason: str, checked: int, is_stated: bool) -> None:
+    resource = cluster((3, 5))
+    status = resource["status"]
+    status |= {"recoveryWindow": None, "recoveryFault": {"reason": reason, "since": day(21)}}
+    status["backup"]["stores"][0]["wal"]["checkedAt"] = day(checked)
+    assert bool(recovery.recovery(resource, BACKUPS, [], [])["windows"]) == is_stated

@@ -17,12 +17,12 @@ from matriarch.backup.postgresql.wal_archive.fault_records import record_fault, 
 from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.backup.postgresql.wal_archive.guarded_fetcher import GuardedFetcher
 from matriarch.backup.postgresql.wal_archive.listing import SegmentFault
-from matriarch.backup.postgresql.wal_archive.names import parse
+from matriarch.backup.postgresql.wal_archive.names import WalName, parse
 from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes, shell_command
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.common.cancellation import in_thread
 from matriarch.common.scratch_folder import remove_folder
-from matriarch.postgres.lsn import SEGMENT_SIZE
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
 CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.
 _FETCH_TIMEOUT = 600  # Seconds that PostgreSQL waits for one file. Longer than the fetcher waits for anything.
@@ -38,6 +38,7 @@ class PlanFetcher(GuardedFetcher):
     waits_for_free_space = False
 
     def __init__(self, source: RecoverySource, plan: RecoveryPlan, place: TemporaryServer, *, ahead: int = 2) -> None:
+        assert plan.opened.body.physical is not None
         system = int(plan.opened.body.origin.system_identifier)
         parallel = min(ahead, 4)
         open_wal = partial(source.open_wal, system, outage=_STORE_OUTAGE, connections=parallel + 2)
@@ -50,12 +51,18 @@ class PlanFetcher(GuardedFetcher):
             pg_wal=place.data / "pg_wal",
         )
         self.failures: list[FetchResult] = []
+        self._damaged: set[WalName] = set()
+        self._backup_end = parse_lsn(plan.opened.body.physical.stop_lsn)
         self._source = source
         self._server = place
 
     async def fetch(self, text: str) -> FetchResult:
         await self._await_restartpoint()
         result = await super().fetch(text)
+        if result.word == "no" and shows_damage(result.reason) and (name := parse(text)) is not None:
+            self._damaged.add(name)
+            if self._is_in_backup(name):
+                return FetchResult("missing", f"{name} is damaged in the archive, but the backup has a copy")
         tracker = self._source.tracker
         if result.word == "no":
             self.failures.append(replace(result, file=text))
@@ -65,10 +72,14 @@ class PlanFetcher(GuardedFetcher):
             tracker.count(min(SEGMENT_SIZE, tracker.bytes_total - tracker.bytes_done))  # The total is an estimate.
         return result
 
+    def _is_in_backup(self, name: WalName) -> bool:
+        """The backup's copy of its last segment may lack later WAL, so only the earlier ones count."""
+        is_complete = name.kind == "segment" and name.start + SEGMENT_SIZE <= self._backup_end
+        return is_complete and (self._server.data / "pg_wal" / name.text).is_file()
+
     async def record_faults(self) -> None:
         """Record the segments that the replay found to be damaged, or to have a record that cannot be replayed."""
-        damaged = {parse(failure.file) for failure in self.failures if shows_damage(failure.reason)}
-        faults = dict.fromkeys(filter(None, damaged), SegmentFault.DAMAGED)
+        faults = dict.fromkeys(self._damaged, SegmentFault.DAMAGED)
         if self.limit is not None:
             faults[self.limit.segment] = SegmentFault.UNREPLAYABLE
         for name, fault in faults.items():
