@@ -174,15 +174,21 @@ def damage(world: World, how: str, kind: str) -> None:
                 world.report(Law.KNOWN_DAMAGE_COUNTS, "a time is stated without access", str(world.statement))
         return
 
-    for key in _needed_objects(world, kind):
+    keys = _needed_objects(world, kind)
+    for key in keys:
         machine.log(f"{how} {key}")
         getattr(machine.bucket, how)(key)
     world.window_since = math.inf
     world.damage.is_unrepaired = True
-    world.damage.must_be_reported = how == "delete"
+    # An instance that still has a lost segment stores it again. Otherwise the stated periods show the gap.
+    world.damage.must_be_reported = how == "delete" and kind != "changes"
     if how == "corrupt" and world.run("drill", NAME, "-n", machine.namespace) is not None:
         world.report(Law.KNOWN_DAMAGE_COUNTS, "a drill passes over damage")
-    laws.loss_is_noticed(world, since=world.now())
+
+    def is_back() -> bool:
+        return how == "delete" and set(keys) <= set(machine.bucket.objects(machine.folder, "*"))
+
+    laws.loss_is_noticed(world, is_back)
 
 
 def _needed_objects(world: World, kind: str) -> list[str]:

@@ -62,11 +62,12 @@ def losses(statement: Statement) -> set[str]:
     return {problem["message"] for problem in statement.problems if problem["type"] in _LOSS_CONDITIONS}
 
 
-def loss_is_noticed(world: World, since: float) -> None:
-    """Law 4. Within five minutes, a new problem is listed, and only what can be restored is still stated."""
+def loss_is_noticed(world: World, is_back: Callable[[], bool]) -> None:
+    """Law 4. Within five minutes, the object is back or a new problem is listed, and all that is stated is true."""
+    since = world.now()
     known = losses(world.statement)
     deadline = since + NOTICE_SECONDS
-    if not await_statement(world, lambda statement: losses(statement) - known, deadline):
+    if not await_statement(world, lambda statement: losses(statement) - known or is_back(), deadline):
         world.report(Law.KNOWN_DAMAGE_COUNTS, "a loss is not reported in five minutes", str(world.statement))
         return
     world.machine.log(f"The loss was reported after {world.now() - since:.0f} s.")
