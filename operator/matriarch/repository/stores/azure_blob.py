@@ -29,7 +29,7 @@ from matriarch.common.reasons import Reason
 from matriarch.repository.spec import AzureStore
 from matriarch.repository.stores.azure_client import MAX_RANGE, download_range, make_client, require_azure_response
 from matriarch.repository.stores.azure_errors import RequestFailed, attempt, explain
-from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, RangeReader, UnfinishedUpload, is_stray
 from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large, unavailable
 from matriarch.repository.stores.read_ahead import read_ahead
 from matriarch.repository.stores.remote import PIECE, UPLOAD_MARK, RemoteStore
@@ -43,7 +43,7 @@ _PAGE_SIZE = 1000  # entries per page of a listing
 _CONFLICTS = ("BlobAlreadyExists", "ConditionNotMet")
 
 
-class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
+class AzureBlob(RemoteStore[AzureStore, ContainerClient], RangeReader):
     """Implements `base.Store`."""
 
     CONNECTIONS = 16
@@ -96,6 +96,9 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient]):
         for data in self._ranges(key, PIECE, RANGE):  # Some readers need only the first piece.
             for start in range(0, len(data), PIECE):
                 yield data[start : start + PIECE]
+
+    def read_first_byte(self, key: str) -> None:
+        next(self._ranges(key, 1, RANGE))
 
     def _ranges(self, key: str, first: int, step: int, *, limit: int | None = None) -> Iterator[bytes]:
         """Yield a blob's `first` bytes, and then the rest in ranges of `step` bytes."""

@@ -13,7 +13,7 @@ from typing import TypeVar
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
-from matriarch.repository.stores.errors import clock_skewed, tls_failed, unavailable
+from matriarch.repository.stores.errors import access_denied, clock_skewed, operation_of, tls_failed, unavailable
 
 T = TypeVar("T")
 
@@ -21,15 +21,22 @@ _RETRYABLE = {404, 408, 429}  # as is every status from 500 up; a missing blob o
 _RETRYABLE_CODES = {"Md5Mismatch", "InvalidMd5", "Crc64Mismatch"}
 _SAS_SIGNATURE = re.compile(r"(?i)\bsig(=|%3D)[^&\s'\"]*")
 _TOKEN_REFUSED = re.compile(r"AADSTS\d+")  # an error code of Microsoft Entra ID
+_PERMISSIONS = {
+    "listing": "the role Storage Blob Data Reader, or list in a SAS token",
+    "reading": "the role Storage Blob Data Reader, or read in a SAS token",
+    "writing": "the role Storage Blob Data Contributor, or write in a SAS token",
+    "deleting": "the role Storage Blob Data Contributor, or delete in a SAS token",
+}
 
 
 class RequestFailed(Exception):  # noqa: N818 - named for the outcome
-    """A failed request. `status` is None if there was no complete error response."""
+    """A failed request. `status` is None if there was no complete error response. Signing in has no `operation`."""
 
-    def __init__(self, text: str, status: int | None = None, code: str = "") -> None:
+    def __init__(self, text: str, status: int | None = None, code: str = "", operation: str = "") -> None:
         super().__init__(text)
         self.status = status
         self.code = code
+        self.operation = operation
 
 
 def redact(text: str) -> str:
@@ -60,7 +67,18 @@ def _reduce(error: Exception) -> RequestFailed:
     code = re.sub(r"\W", "", response.headers.get("x-ms-error-code", ""))[:64]
     if re.search("date header too (old|far)", text, re.IGNORECASE):
         code = "RequestDateSkewed"
-    return RequestFailed(f"{response.status_code} {code}".strip(), response.status_code, code)
+    operation = operation_of(response.request.method, is_listing="comp=list" in response.request.url)
+    return RequestFailed(f"{response.status_code} {code}".strip(), response.status_code, code, operation)
+
+
+def _explain_denial(error: RequestFailed, where: str) -> Refused:
+    if not error.operation:
+        message = f"Authentication to {where} failed ({error}); check the identity and its federation."
+        return Refused(message, reason=Reason.CREDENTIALS_REFUSED)
+    denial = access_denied(where, error.operation, str(error), _PERMISSIONS)
+    # Azure returns the same status for these causes.
+    others = "Also check the credentials, a SAS token's expiry and the account's firewall."
+    return Refused(f"{denial} {others}", reason=denial.reason)
 
 
 def explain(error: Exception, where: str) -> MatriarchError:
@@ -80,12 +98,7 @@ def explain(error: Exception, where: str) -> MatriarchError:
     if code == "RequestDateSkewed":
         return clock_skewed(where)
     if status in (401, 403) or code == "InvalidAuthenticationInfo":
-        return Refused(
-            f"Access to {where} was denied ({error}); check the credentials and the account's firewall. A SAS token "
-            "must be unexpired and allow read, write, list and delete. An identity needs the role Storage Blob Data "
-            "Contributor.",
-            reason=Reason.CREDENTIALS_REFUSED,
-        )
+        return _explain_denial(error, where)
     if code.startswith("BlobImmutable"):
         return Refused(
             f"{where} does not allow replacing or deleting blobs ({error}), which marker objects require; use a "

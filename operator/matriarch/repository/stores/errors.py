@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 
@@ -15,6 +17,25 @@ def bucket_missing(where: str) -> Refused:
     return Refused(
         f"The bucket {bucket} does not exist; create it or specify another one.", reason=Reason.BUCKET_MISSING
     )
+
+
+def access_denied(where: str, operation: str, cause: str, permissions: Mapping[str, str]) -> Refused:
+    """Name the operation, and only the permission that it needs, which `permissions` has by operation.
+
+    Advice to grant more would remove a bucket's protection against deletion.
+    """
+    permission = permissions.get(operation, "that operation")
+    return Refused(
+        f"Access to {where} was denied for {operation} ({cause}); grant {permission}.",
+        reason=Reason.CREDENTIALS_REFUSED,
+    )
+
+
+def operation_of(method: str, *, is_listing: bool) -> str:
+    """Name an HTTP request's operation, for a client library that does not."""
+    if method in ("GET", "HEAD"):
+        return "listing" if is_listing else "reading"
+    return "deleting" if method == "DELETE" else "writing"
 
 
 def clock_skewed(where: str) -> Refused:

@@ -22,7 +22,7 @@ from urllib.parse import quote
 
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.repository.spec import GcsStore
-from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, UnfinishedUpload, is_stray
+from matriarch.repository.stores.base import MAX_GET_BYTES, Entry, ObjectExists, RangeReader, UnfinishedUpload, is_stray
 from matriarch.repository.stores.errors import object_missing, object_replaced, object_too_large, unavailable
 from matriarch.repository.stores.gcs_errors import explain
 from matriarch.repository.stores.gcs_protocol import (
@@ -48,7 +48,7 @@ GOOGLE = "https://storage.googleapis.com"
 _PAGE_SIZE = 1000  # entries per page of a listing
 
 
-class Gcs(RemoteStore[GcsStore, Any]):
+class Gcs(RemoteStore[GcsStore, Any], RangeReader):
     """Implements `base.Store`."""
 
     CONNECTIONS = 16  # several objects at once
@@ -154,6 +154,16 @@ class Gcs(RemoteStore[GcsStore, Any]):
                 self._wait_to_resume(error, failing_since)
         if expected_crc is not None and expected_crc != crc.value():
             raise unavailable(self.address, f"{key} was corrupted in transit")
+
+    def read_first_byte(self, key: str) -> None:
+        def once() -> bool:
+            options = {"params": {"alt": "media"}, "headers": {"Range": "bytes=0-0"}}
+            with self.session.get(self._object(key), **options, timeout=self.timeout, stream=True) as response:
+                require_status(response, 200, 206)
+            return True
+
+        if self._unless_missing(key, once) is None:
+            raise object_missing(self.address, key)
 
     @contextmanager
     def _opened(self, key: str, resume: dict[str, str]) -> Iterator[Any]:

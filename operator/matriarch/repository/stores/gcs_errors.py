@@ -3,15 +3,30 @@
 from __future__ import annotations
 
 import ssl
+from urllib.parse import urlsplit
 
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
-from matriarch.repository.stores.errors import bucket_missing, clock_skewed, tls_failed, unavailable
+from matriarch.repository.stores.errors import (
+    access_denied,
+    bucket_missing,
+    clock_skewed,
+    operation_of,
+    tls_failed,
+    unavailable,
+)
 
 _RETRYABLE = {408, 429}  # retried, as is every status from 500 up
 _RATE_LIMITED = {"rateLimitExceeded", "userRateLimitExceeded"}  # returned with both 403 and 429
 _ALTERED = ("crc32c", "md5")  # in the text of a 400, these mean a checksum mismatch
+_PERMISSIONS = {
+    "listing": "storage.objects.list there (role Storage Object Viewer)",
+    "reading": "storage.objects.get there (role Storage Object Viewer)",
+    # Google counts the replacement of an object, such as a marker, as a deletion too.
+    "writing": "storage.objects.create there, and storage.objects.delete to replace markers (role Storage Object User)",
+    "deleting": "storage.objects.delete there (role Storage Object User)",
+}
 
 
 def explain(error: BaseException, where: str) -> MatriarchError:
@@ -27,7 +42,7 @@ def explain(error: BaseException, where: str) -> MatriarchError:
         return error
     text = " ".join(str(error).split())[:MAX_ERROR_EXCERPT]
     if isinstance(error, api.GoogleAPICallError):
-        return _explain_response(int(error.code or 0), _reasons(error), text, where)
+        return _explain_response(error, int(error.code or 0), text, where)
     if isinstance(error, auth.GoogleAuthError):
         return _explain_credentials(error, text, where)
     if isinstance(error, requests.exceptions.SSLError | ssl.SSLError):
@@ -49,7 +64,15 @@ def _reasons(error: BaseException) -> set[str]:
     return {str(e.get("reason", "")) for e in details if isinstance(e, dict)}
 
 
-def _explain_response(status: int, reasons: set[str], text: str, where: str) -> MatriarchError:
+def _operation(error: BaseException) -> str:
+    request = getattr(getattr(error, "response", None), "request", None)
+    if request is None:
+        return "a request"
+    return operation_of(request.method, is_listing=urlsplit(request.url).path.endswith("/o"))
+
+
+def _explain_response(error: BaseException, status: int, text: str, where: str) -> MatriarchError:
+    reasons = _reasons(error)
     if status < 400:  # a successful response that was cut off
         return unavailable(where, text)
     if status in _RETRYABLE or status >= 500 or reasons & _RATE_LIMITED:
@@ -66,11 +89,7 @@ def _explain_response(status: int, reasons: set[str], text: str, where: str) -> 
             reason=Reason.STORE_REFUSED,
         )
     if status == 403:
-        return Refused(
-            f"Access to {where} was denied ({text}); grant storage.objects.list, get, create and delete there "
-            "(role Storage Object User).",
-            reason=Reason.CREDENTIALS_REFUSED,
-        )
+        return access_denied(where, _operation(error), text, _PERMISSIONS)
     if status == 404 and "bucket" in text.lower():
         return bucket_missing(where)
     if status == 404:  # a proxy cannot find the store at the moment

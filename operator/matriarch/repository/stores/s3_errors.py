@@ -14,7 +14,7 @@ from typing import Any
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.text_limits import MAX_ERROR_EXCERPT
-from matriarch.repository.stores.errors import bucket_missing, clock_skewed, tls_failed, unavailable
+from matriarch.repository.stores.errors import access_denied, bucket_missing, clock_skewed, tls_failed, unavailable
 
 _RETRYABLE = {
     "SlowDown", "ServiceUnavailable", "InternalError", "RequestTimeout", "RequestTimeoutException", "Throttling",
@@ -29,19 +29,19 @@ _REFUSED_KEYS = {
     "AuthorizationHeaderMalformed", "InvalidAccessKey", "XAdminUserNotFound",
 }  # fmt: skip
 _DENIED = {"AccessDenied", "403", "Forbidden", "AllAccessDisabled", "AccountProblem"}
-_GRANTS = {
-    **dict.fromkeys(("ListObjectsV2", "HeadBucket"), "grant s3:ListBucket there."),
-    "ListObjectVersions": "grant s3:ListBucketVersions there.",
-    **dict.fromkeys(("GetObject", "HeadObject"), "grant s3:GetObject there, and s3:GetObjectVersion for `as-of`."),
+_PERMISSIONS = {
+    **dict.fromkeys(("ListObjectsV2", "HeadBucket"), "s3:ListBucket there"),
+    "ListObjectVersions": "s3:ListBucketVersions there",
+    "GetBucketVersioning": "s3:GetBucketVersioning there",
+    **dict.fromkeys(("GetObject", "HeadObject"), "s3:GetObject there, or s3:GetObjectVersion for `as-of`"),
     **dict.fromkeys(
         ("PutObject", "CreateMultipartUpload", "UploadPart", "CompleteMultipartUpload"),
-        "grant s3:PutObject there. If the bucket's policy requires an encryption header, set serverSideEncryption.",
+        "s3:PutObject there. If the bucket's policy requires an encryption header, set serverSideEncryption",
     ),
-    **dict.fromkeys(
-        ("DeleteObject", "DeleteObjects"), "grant s3:DeleteObject there, or delete with other credentials."
-    ),
+    **dict.fromkeys(("DeleteObject", "DeleteObjects"), "s3:DeleteObject there, or delete with other credentials"),
+    "ListMultipartUploads": "s3:ListBucketMultipartUploads there, or run retention with other credentials",
+    "AbortMultipartUpload": "s3:AbortMultipartUpload there",
 }
-"""By operation. Advice to grant more than is needed would remove a bucket's protection against deletion."""
 
 
 def explain(error: BaseException, where: str) -> MatriarchError:
@@ -123,12 +123,7 @@ def _explain_response(error: Exception, where: str) -> MatriarchError:
             reason=Reason.STORE_REFUSED,
         )
     if code in _DENIED or status in (401, 403):
-        operation = getattr(error, "operation_name", "")
-        advice = _GRANTS.get(operation, "grant that operation there.")
-        return Refused(
-            f"Access to {where} was denied for {operation} ({code}: {text}); {advice}",
-            reason=Reason.CREDENTIALS_REFUSED,
-        )
+        return access_denied(where, getattr(error, "operation_name", ""), f"{code}: {text}", _PERMISSIONS)
     if code in ("QuotaExceeded", "InsufficientStorage", "XMinioStorageFull", "507"):
         return Unavailable(f"The store {where} is full ({code}).", reason=Reason.STORE_FULL)
     if code == "NoSuchUpload":

@@ -83,7 +83,7 @@ def test_a_lasting_outage_is_reported(name: str, fault: Fault, proxy: FaultProxy
     assert len(proxy.faulted) > 1
 
 
-@pytest.mark.parametrize("name", ["check", "get", "put if absent", "upload in parts", "read", "list", "delete"])
+@pytest.mark.parametrize("name", shared.DENIED_OPERATIONS)
 def test_a_denial_is_not_retried(name: str, proxy: FaultProxy, stores: Stores) -> None:
     direct, store = stores()
     before = contents(direct)
@@ -91,6 +91,9 @@ def test_a_denial_is_not_retried(name: str, proxy: FaultProxy, stores: Stores) -
     with pytest.raises(Refused) as error:
         CALLS[name](store)
     assert (error.value.reason, len(proxy.seen)) == ("CredentialsRefused", 1)
+    operation = shared.DENIED_OPERATIONS[name]
+    assert f"denied for {operation} " in str(error.value)
+    assert operation not in ("listing", "reading") or "delete" not in str(error.value).rpartition("; grant")[2]
     assert contents(direct) == before
 
 

@@ -20,7 +20,7 @@ from tests.postgres.backup import faultproxy
 from tests.postgres.backup.faultbed import FastRetries, fault_rounds
 from tests.postgres.backup.faultproxy import TRANSIENT, Fault, Request
 from tests.postgres.backup.gcsbed import Google, gcs_spec, gcs_store
-from tests.postgres.backup.repository.store_calls import BIG, CALLS, SMALL, abort_upload, upload
+from tests.postgres.backup.repository.store_calls import BIG, CALLS, DENIED_OPERATIONS, SMALL, abort_upload, upload
 
 OUTAGE = 3.0  # seconds that a call waits for an unavailable store
 READ_TIMEOUT = 1.5  # seconds; longer than the emulator needs for these small requests
@@ -106,7 +106,7 @@ def test_lasting_outage_is_reported(
     assert len(google.faulted) > 1  # it was tried again
 
 
-@pytest.mark.parametrize("name", ["check", "get", "put if absent", "upload in parts", "read", "list", "delete"])
+@pytest.mark.parametrize("name", DENIED_OPERATIONS)
 def test_denial_is_reported_without_a_retry(
     name: str, google: Google, create_stores: Callable[[], tuple[Gcs, Gcs]]
 ) -> None:
@@ -117,6 +117,9 @@ def test_denial_is_reported_without_a_retry(
     with pytest.raises(Refused) as error:
         call(store)
     assert (error.value.reason, len(google.faulted)) == ("CredentialsRefused", 1)
+    operation = DENIED_OPERATIONS[name]
+    assert f"denied for {operation} " in str(error.value)
+    assert operation not in ("listing", "reading") or "delete" not in str(error.value).rpartition("; grant")[2]
     assert contents(direct) == before
 
 

@@ -67,6 +67,18 @@ CALLS: dict[str, Callable[[S3], Any]] = {
 }
 
 
+DENIED_OPERATIONS = {
+    "check": "listing",
+    "get": "reading",
+    "put if absent": "writing",
+    "upload in parts": "writing",
+    "read": "reading",
+    "list": "listing",
+    "delete": "deleting",
+}
+"""How a denial by GCS or Azure names some of these calls."""
+
+
 def completes_upload(request):
     return request.method == "POST" and "uploadId" in request.target
 

@@ -18,7 +18,7 @@ from matriarch.repository.spec import LocalStore, S3Store
 from matriarch.repository.stores import gcs as stores_gcs
 from matriarch.repository.stores import s3 as stores_s3
 from matriarch.repository.stores.azure_blob import AzureBlob
-from matriarch.repository.stores.base import ObjectExists, Store
+from matriarch.repository.stores.base import ObjectExists, Store, try_reading
 from matriarch.repository.stores.gcs import Gcs
 from matriarch.repository.stores.local import LocalDirectory
 from matriarch.repository.stores.s3 import S3
@@ -98,6 +98,13 @@ def test_upload_of_any_size_is_atomic_and_never_overwrites(
     with store.read("big") as pieces:
         assert b"".join(pieces) == data
     assert list(store.unfinished()) == []
+
+
+def test_trying_to_read_finds_a_missing_object(store: Store) -> None:
+    store.put("there", b"content")
+    try_reading(store, "there")
+    with pytest.raises(Corrupt):
+        try_reading(store, "nowhere")
 
 
 def test_an_aborted_upload_leaves_nothing(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:

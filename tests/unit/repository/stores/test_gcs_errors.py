@@ -27,12 +27,12 @@ from matriarch.repository.stores.gcs_protocol import is_missing, is_precondition
 ADDRESS = "gs://backups/orders"
 
 
-def failure(status: int, message: str = "", reason: str = "") -> Exception:
+def failure(status: int, message: str = "", reason: str = "", method: str = "GET", path: str = "o") -> Exception:
     import json
 
     response = requests.Response()
     response.status_code = status
-    response.request = requests.Request("GET", "https://storage.googleapis.com/x").prepare()
+    response.request = requests.Request(method, f"https://storage.googleapis.com/storage/v1/b/backups/{path}").prepare()
     response._content = json.dumps({"error": {"message": message, "errors": [{"reason": reason}]}}).encode()
     return from_http_response(response)  # type: ignore[no-any-return]
 
@@ -105,3 +105,18 @@ def test_unexpected_exception_is_reraised() -> None:
 def test_request_outcome_is_classified(error: Exception, missing: bool, exists: bool, uncertain: bool) -> None:
     assert (is_missing(error), is_precondition_failed(error), may_have_worked(error)) == (missing, exists, uncertain)
     assert status_of(error) == getattr(error, "code", None)
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "permission"),
+    [
+        ("GET", "o?prefix=a/", "list"),
+        ("GET", "o/a%2Fo?alt=media", "get"),
+        ("POST", "o", "create"),
+        ("DELETE", "o/a", "delete"),
+    ],
+)
+def test_a_denial_advises_the_permission_of_its_operation(method: str, path: str, permission: str) -> None:
+    message = str(explain(failure(403, "Forbidden", "forbidden", method, path), ADDRESS))
+    assert f"grant storage.objects.{permission} " in message
+    assert method != "GET" or "delet" not in message
