@@ -158,7 +158,7 @@ def retain(
     if system_identifier is None and uid and ownership.holds_sqlite(store):
         system_identifier = ownership.sqlite_identifier(ClusterIdentity(namespace="", name="", uid=uid))
     if system_identifier is not None:
-        ownership.check_owner(store, store.get(ownership.OWNER), system_identifier)
+        ownership.check_owner(store, ownership.read_claim(store), system_identifier)
     if uid:
         sharing.write_note(store, uid)
     inventory = inventory or read_inventory(store, keys)

@@ -23,7 +23,7 @@ def find_losses(
     expected_contents, holdings = _gather(store, backups, expected)
     holdings = replace(
         holdings,
-        owned=store.get(ownership.OWNER) is not None,
+        owned=ownership.read_claim(store) is not None,
         wal=None if has_segment is None else frozenset(filter(has_segment, [expected.wal or ""])),
     )
     return integrity.describe_losses(expected_contents, holdings)

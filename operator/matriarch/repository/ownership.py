@@ -1,6 +1,7 @@
 """Record which cluster owns a store folder, and find clusters' folders.
 
-A cluster writes `owner.json` to its folder before any backup or WAL.
+A cluster writes `owner.json` to its folder before any backup or WAL. That makes it the folder's oldest object, and
+the first that a bucket's lifecycle rule deletes. The manifests then show the owner, until the next writer claims again.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from matriarch.common.reasons import Reason
 from matriarch.repository.catalog import STALE_AFTER, marker_key
 from matriarch.repository.crypto.format import canonical
 from matriarch.repository.folders import skim
+from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.spec import ClusterIdentity
 from matriarch.repository.stores.base import MayOverwrite, ObjectExists, Store
 from matriarch.repository.stores.errors import no_conditional_writes
@@ -39,6 +41,36 @@ class FolderOwner:
         if self.cluster is not None:
             return f"cluster {self.cluster}"
         return "a SQLite database" if self.is_sqlite else "another server"
+
+
+def read_claim(store: Store) -> bytes | None:
+    """Return the owner file, or its equivalent from the newest backup. None if the folder has neither."""
+    stored = store.get(OWNER)
+    return stored if stored is not None else _claim_of_backups(store)
+
+
+def _claim_of_backups(store: Store) -> bytes | None:
+    if (newest := next(ManifestIndex(store).walk(), None)) is None:
+        return None
+    body = newest.body
+    origin = body.origin
+    cluster = None
+    if origin.cluster is not None:
+        cluster = ClusterIdentity(namespace=origin.namespace or "", name=origin.cluster, uid=origin.cluster_uid or "")
+    return _encode_claim(cluster, origin.system_identifier, body.started, sqlite=body.sqlite is not None)
+
+
+def _encode_claim(cluster: ClusterIdentity | None, system_identifier: str, now: str, *, sqlite: bool) -> bytes:
+    fields = {
+        "format": 1,
+        "system_identifier": system_identifier,
+        "cluster": None
+        if cluster is None
+        else {"namespace": cluster.namespace, "name": cluster.name, "uid": cluster.uid},
+        "claimed": now,
+        **({"engine": "sqlite"} if sqlite else {}),
+    }
+    return canonical({**fields, "sha256": digest(fields)})
 
 
 def folders(store: Store) -> list[str]:
@@ -85,7 +117,7 @@ def require_cluster(store: Store) -> None:
 
     Without this check, an operation on the wrong folder would find nothing and report success.
     """
-    if store.get(OWNER) is None:
+    if read_claim(store) is None:
         subfolders = ", ".join(folders(store)[:5])
         raise Refused(
             f"{store.address} is not a cluster's directory: it has no {OWNER}."
@@ -112,19 +144,10 @@ def claim(
     Return whether the store has conditional writes. With `needs_conditional_writes`, one that lacks them is refused too
     (StoreOverwrites). Backups do not need them, because their names are random.
     """
-    own_claim = {
-        "format": 1,
-        "system_identifier": system_identifier,
-        "cluster": None
-        if cluster is None
-        else {"namespace": cluster.namespace, "name": cluster.name, "uid": cluster.uid},
-        "claimed": now,
-        **({"engine": "sqlite"} if sqlite else {}),
-    }
-    own_claim["sha256"] = digest(own_claim)
+    own_claim = _encode_claim(cluster, system_identifier, now, sqlite=sqlite)
     stored = store.get(OWNER)
-    if stored is not None:
-        check_owner(store, stored, system_identifier)
+    if (earlier := stored if stored is not None else _claim_of_backups(store)) is not None:
+        check_owner(store, earlier, system_identifier)
     is_conditional = has_conditional_writes(store, stored)
     if needs_conditional_writes and not is_conditional:
         raise no_conditional_writes(store.address)
@@ -132,12 +155,12 @@ def claim(
         return is_conditional
     with contextlib.suppress(ObjectExists):  # another writer was first: check which
         if is_conditional:
-            store.put(OWNER, canonical(own_claim), if_absent=True)
+            store.put(OWNER, own_claim, if_absent=True)
         else:
-            _write_owner_exclusively(store, canonical(own_claim), system_identifier)
+            _write_owner_exclusively(store, own_claim, system_identifier)
     if (stored := store.get(OWNER)) is None:
         # In an emptied bucket, Versity's gateway takes the delete marker for an object.
-        store.put(OWNER, canonical(own_claim))
+        store.put(OWNER, own_claim)
         stored = store.get(OWNER)
     check_owner(store, stored, system_identifier)
     return is_conditional
@@ -178,9 +201,9 @@ def _claimants(store: Store) -> set[str]:
 
 def check_claim(store: Store, system_identifier: str) -> None:
     """Raise what `claim` would, including the errors of a store that cannot be written, but claim nothing."""
-    if (stored := store.get(OWNER)) is not None:
-        check_owner(store, stored, system_identifier)
-        has_conditional_writes(store, stored)
+    if (earlier := read_claim(store)) is not None:
+        check_owner(store, earlier, system_identifier)
+        has_conditional_writes(store, store.get(OWNER))
 
 
 def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
@@ -195,9 +218,9 @@ def sqlite_identifier(cluster: ClusterIdentity | None) -> str:
 
 
 def holds_sqlite(store: Store) -> bool:
-    """Return whether a SQLite database owns the prefix. False if the owner file is missing or damaged."""
+    """Return whether a SQLite database owns the prefix. False if it is unclaimed, or its owner file is damaged."""
     try:
-        return bool(json.loads(store.get(OWNER) or b"")["engine"] == "sqlite")
+        return bool(json.loads(read_claim(store) or b"")["engine"] == "sqlite")
     except (ValueError, KeyError, TypeError, RecursionError):
         return False
 
@@ -236,7 +259,7 @@ def _refuses_overwrite(store: Store, key: str, data: bytes) -> bool:
 
 def read_owner(store: Store) -> FolderOwner | None:
     """Return None if the folder is unclaimed. Raises Corrupt."""
-    stored = store.get(OWNER)
+    stored = read_claim(store)
     return None if stored is None else _parse_owner(store, stored)
 
 

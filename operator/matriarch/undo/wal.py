@@ -25,7 +25,7 @@ from matriarch.decide.restore.segment_ranges import NO_END
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, segment_name
 from matriarch.postgres.timeline import WalPosition
 from matriarch.repository.manifest_index import ManifestIndex
-from matriarch.repository.ownership import OWNER
+from matriarch.repository.ownership import read_claim
 from matriarch.undo.live import LiveFacts
 from matriarch.undo.records import Record, TransactionEnd, XidHorizon, full_xid, parse_record, record_lsn
 
@@ -46,7 +46,7 @@ class ArchivedWal:
     def __init__(self, source: RecoverySource, live: LiveFacts, folder: Path) -> None:
         store = source.open()
         store.check()
-        if store.size(OWNER) is not None and (owner := system_of(store)) != live.system:
+        if read_claim(store) is not None and (owner := system_of(store)) != live.system:
             raise Refused(
                 f"{store.address} belongs to another cluster: its system identifier is {owner}, and the server's is "
                 f"{live.system}. Give the store that this server archives to.",

@@ -173,6 +173,22 @@ def test_maintenance_counts_backups_that_need_other_keys(store: LocalDirectory) 
     assert others(KEY, old) == others() == {}
 
 
+def test_backups_show_the_owner_after_a_lifecycle_rule_has_deleted_its_file(store: LocalDirectory) -> None:
+    add_backup(store, 1, key=KEY)
+    (manifest,) = catalog.read_catalog(store).manifests
+    system = manifest.body.origin.system_identifier
+    expected = ExpectedStore(backups=(KnownManifest(id=manifest.body.id, sha256=manifest.sha256),))
+    store.delete(ownership.OWNER)
+
+    result = maintain_store(store, (KEY,), MaintenanceTask(expected=expected))
+    assert (result.backups, result.lost, result.defects) == (1, (), {})
+    with pytest.raises(Refused) as refusal:
+        ownership.claim(store, None, f"{system}1", "2026-03-01T00:00:00Z")
+    assert refusal.value.reason == "PrefixOwnedByAnother"
+    ownership.claim(store, None, system, "2026-03-01T00:00:00Z")
+    assert store.get(ownership.OWNER) is not None
+
+
 @pytest.mark.parametrize("physical", [None, PHYSICAL])
 @pytest.mark.parametrize("path", ["x", "wal/x", "wal/00000001/x", "manifests/x", "keys/x", "owner.json", "logical/x"])
 def test_forged_manifest_cannot_delete_other_objects(

@@ -31,7 +31,7 @@ from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.manifest_reader import find_trusted
 from matriarch.repository.names import timestamp
-from matriarch.repository.ownership import OWNER
+from matriarch.repository.ownership import read_claim
 from matriarch.repository.spec import Retention
 from matriarch.sql.server import Server, choose_server
 
@@ -210,7 +210,7 @@ def apply_retention(job: Job, rules: Retention) -> Result:
     store = job.store
     keys = job.keys
     store.check()
-    if store.get(OWNER) is None:
+    if read_claim(store) is None:
         return job.completed("The store has no backups yet.", backups=0)
     catalog.sweep(store, integrity.make_loss_check(store, rules.expected))
     cluster = job.spec.cluster

@@ -131,7 +131,7 @@ def system_of(store: Store, backups: Catalog) -> tuple[int | None, str | None]:
     The manifests record the identifier too. They take precedence if the marker is unreadable or matches none of them.
     """
     in_manifests = Counter(m.body.origin.system_identifier for m in backups.manifests)
-    raw = store.get(ownership.OWNER)
+    raw = ownership.read_claim(store)
     try:
         marker = json.loads(raw or b"")
         identifier = str(int(marker["system_identifier"]))

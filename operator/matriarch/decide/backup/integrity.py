@@ -53,7 +53,7 @@ class StoreContents:
     """What a store contains. `buried` holds the tombstones of expected backups and of the manifests' predecessors."""
 
     owned: bool
-    """Whether the folder records its owner."""
+    """Whether the folder has an owner file or a backup."""
     there: tuple[Link, ...] = ()
     buried: tuple[Link, ...] = ()
     wal: frozenset[str] | None = None
@@ -73,9 +73,7 @@ class Missing:
 def describe_losses(expected: ExpectedContents, holds: StoreContents) -> tuple[str, ...]:
     """Return a sentence for each expected item that is missing. The result is empty if the store is intact."""
     if not holds.owned:
-        return (
-            () if expected.nothing else ("The folder had backups, but is now empty or has lost its ownership record.",)
-        )
+        return () if expected.nothing else ("The folder had backups, but now has none.",)
     losses = [missing.message for missing in find_missing(expected, holds)]
     if expected.wal is not None and holds.wal is not None and expected.wal not in holds.wal:
         losses.append(f"WAL segment {expected.wal} was the newest in this store and is missing.")

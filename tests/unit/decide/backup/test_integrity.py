@@ -40,7 +40,7 @@ def test_backup_deleted_by_retention_is_not_a_loss() -> None:
 @pytest.mark.parametrize(
     ("contents", "fragment"),
     [
-        pytest.param(StoreContents(owned=False), "lost its ownership record", id="emptied"),
+        pytest.param(StoreContents(owned=False), "now has none", id="emptied"),
         pytest.param(replace(CONTENTS, there=LINKS[:2]), "id3 was the newest", id="rolled back by one"),
         pytest.param(replace(CONTENTS, there=LINKS[:1] + LINKS[2:]), "id2 is missing", id="one manifest removed"),
         pytest.param(replace(CONTENTS, there=(), buried=()), "id3", id="all manifests removed"),

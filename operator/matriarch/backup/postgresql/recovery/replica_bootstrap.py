@@ -28,7 +28,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.spec import RecoveryTarget
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.ownership import OWNER
+from matriarch.repository.ownership import read_claim
 from matriarch.repository.stores.factory import open_store
 
 _EVERY = 1.0  # Seconds between progress reports.
@@ -39,7 +39,7 @@ def copy(config: ArchiveConfig, system: str, directory: Path, tracker: ProgressT
     store = open_store(config.store, stop)
     keys = tuple(Kek.read(Path(config.key_folder) / name) for name in config.keys)
     store.check()
-    if store.size(OWNER) is None:
+    if read_claim(store) is None:
         raise Refused(f"{store.address} is not a cluster's folder: correct replica.source.archive")
     stored_system = str(system_of(store))
     if system not in ("", stored_system):

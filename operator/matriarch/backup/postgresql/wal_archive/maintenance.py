@@ -49,7 +49,7 @@ def maintain_store(store: Store, keys: tuple[Kek, ...], task: MaintenanceTask, u
     Raises MatriarchError if the store is unavailable.
     """
     store.check()
-    if store.get(ownership.OWNER) is None:
+    if ownership.read_claim(store) is None:
         lost = integrity.find_losses(store, catalog.Catalog((), ()), task.expected)
         return MaintenanceResult(backups=0, head=task.expected.head, lost=lost, defects=_defects((), task.expected))
     if uid:
@@ -221,7 +221,7 @@ def summarize_maintenance(result: MaintenanceResult) -> str:
 def run_maintenance(job: Job, task: MaintenanceTask) -> Result:
     """Run store maintenance. This is the Job handler that `jobs/kinds.py` names."""
     store = job.store
-    owner = store.get(ownership.OWNER)
+    owner = ownership.read_claim(store)
     system = job.spec.cluster.system_identifier
     if owner is not None and system is not None:
         ownership.check_owner(store, owner, system)

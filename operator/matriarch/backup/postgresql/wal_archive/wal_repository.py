@@ -178,7 +178,7 @@ class WalRepository:
 
     def owner(self) -> str | None:
         """Return the system identifier that owns the prefix, or None if nothing was ever stored. Raises Corrupt."""
-        return None if self._store.size(ownership.OWNER) is None else str(system_of(self._store))
+        return None if ownership.read_claim(self._store) is None else str(system_of(self._store))
 
     def timeline_after(self, timeline: int) -> int | None:
         """Return the next timeline that has any file in the archive, or None."""
@@ -254,6 +254,6 @@ class WalRepository:
 def system_of(store: Store) -> int:
     """Return the system identifier in the prefix's owner marker. Raises Corrupt."""
     try:
-        return int(json.loads(store.get(ownership.OWNER) or b"")["system_identifier"])
+        return int(json.loads(ownership.read_claim(store) or b"")["system_identifier"])
     except (ValueError, KeyError, TypeError, RecursionError):
         raise Corrupt(f"{store.address}/{ownership.OWNER} is damaged or missing.", reason="ManifestCorrupt") from None

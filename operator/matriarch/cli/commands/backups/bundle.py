@@ -87,7 +87,7 @@ def _seal_key(key: Kek, passphrase: str | None, recipient: Path | None) -> dict[
 def _read_bundle_info(store: Store, endpoint: str | None) -> BundleInfo:
     ownership.require_cluster(store)
     try:
-        owner = json.loads(store.get(ownership.OWNER) or b"")
+        owner = json.loads(ownership.read_claim(store) or b"")
     except ValueError:
         raise Corrupt(f"{store.address}/{ownership.OWNER} is damaged.", reason=Reason.MANIFEST_CORRUPT) from None
     return BundleInfo(
