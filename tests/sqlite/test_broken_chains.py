@@ -9,7 +9,7 @@ import pytest
 
 from matriarch.backup.sqlite.pages import scan, shipper, states
 from matriarch.backup.sqlite.pages.states import describe_losses, stream_end
-from matriarch.common.errors import Corrupt, Unavailable
+from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.decide.sqlite import pages
 from matriarch.decide.sqlite.pages import format_time
 from matriarch.repository import expire
@@ -169,6 +169,25 @@ def test_recovery_point_is_withdrawn_until_the_repair_succeeds(project, worker):
     with pytest.raises(Unavailable):
         worker.ship()
     assert worker.state.recovery_point is None
+
+
+def test_chain_continues_while_its_base_is_in_an_archival_storage_class(project, worker, monkeypatch):
+    def refuse_download(name):
+        if name == "read":
+            raise Refused("It is in Glacier.", reason="StoreRefused")
+
+    monkeypatch.setattr(shipper, "REVIEW_SECONDS", 0.0)
+    store = CountingStore(project.store)
+    worker = new_shipper(project, store)
+    worker.ship()
+    store.before = refuse_download
+    write_and_ship(project, worker, INSERT)
+    assert (worker.state.recovery_point, worker.state.failure.reason) == (None, "ArchiveUnreadable")
+    assert dump(restore_state(project)) == dump(project.database)
+    store.before = lambda name: None
+    worker.ship()
+    assert worker.state.failure is None
+    assert worker.state.recovery_point is not None
 
 
 def test_passed_check_clears_the_record(project, worker):

@@ -28,7 +28,7 @@ _NTFY_PARAMETER = re.compile(r"[?&](x-)?(template|tpl|message|m)=")
 
 @dataclass(slots=True)
 class BackupReport:
-    """The result of one backup to all stores."""
+    """The result of one backup to all stores, or a change in the state of the continuous backup."""
 
     database: str
     name: str
@@ -36,6 +36,7 @@ class BackupReport:
     is_emptied: bool = False
     has_new_omission: bool = False
     is_test: bool = False
+    is_continuous: bool = False
     backup_id: str | None = None
     failed_stores: list[str] = field(default_factory=list)
     messages: list[str] = field(default_factory=list)
@@ -45,7 +46,13 @@ class BackupReport:
 
     @property
     def ok(self) -> bool:
+        if self.is_continuous:  # Its return must not end a monitor's alarm about a scheduled backup.
+            return self.is_complete and not self._is_data_at_risk
         return self.is_complete and not (self.is_emptied or self.has_new_omission or self._is_useless)
+
+    @property
+    def _is_data_at_risk(self) -> bool:
+        return self.assessment is not None and self.assessment.is_data_at_risk
 
     @property
     def _is_useless(self) -> bool:
@@ -56,12 +63,13 @@ class BackupReport:
     def text(self) -> str:
         if self.is_test:
             return f"This is a test of the backup notifications for {self.database}. No backup was taken."
-        outcome = "is complete"
+        subject = "continuous backup" if self.is_continuous else "backup"
+        outcome = "works again" if self.is_continuous else "is complete"
         if not self.is_complete:
             outcome = "failed"
-        elif not self.ok:
+        elif not self.ok and not self.is_continuous:
             outcome = "needs attention"
-        result = " ".join([f"The backup of {self.database} {outcome}.", *self.messages])
+        result = " ".join([f"The {subject} of {self.database} {outcome}.", *self.messages])
         if self.assessment is None:
             return result
         lines = [self.assessment.summary, result]
@@ -73,7 +81,7 @@ class BackupReport:
 
     @property
     def needs_attention(self) -> bool:
-        return not self.ok or (self.assessment is not None and self.assessment.is_data_at_risk)
+        return not self.ok or self._is_data_at_risk
 
     def add_failure(self, error: BaseException) -> None:
         self.is_complete = False

@@ -103,14 +103,18 @@ def read_catalog(store: Store, id_filter: Callable[[str], bool] = lambda _: True
     return Catalog.of(index, (key for key in index.keys if id_filter(id_in_key(key))))
 
 
+class ManifestChanged(Unavailable):
+    """A manifest was deleted or replaced after it was read."""
+
+
 def load_full_manifest(store: Store, manifest: Manifest) -> FullManifest:
-    """Load the full manifest for a catalog entry. Raises Unavailable if it was deleted or replaced since."""
+    """Load the full manifest for a catalog entry. Raises ManifestChanged."""
     if isinstance(manifest, FullManifest):
         return manifest
     raw = download_manifest(store, manifest.key)
     if raw is None or hashlib.sha256(raw).hexdigest() != manifest.sha256:
         change = "deleted" if raw is None else "replaced"
-        raise Unavailable(
+        raise ManifestChanged(
             f"The manifest {manifest.key} was {change} during this operation; try again.",
             reason=Reason.STORE_UNAVAILABLE,
         )

@@ -102,13 +102,8 @@ class Backups:
 
     def _on_finished(self, operation: Operation) -> None:
         self.invalidate()
-        if operation.kind == "Backup" and (notifier := self._settings.notifier):
-            task = asyncio.create_task(self._notify(notifier, operation))
-            self._notifications.add(task)
-            task.add_done_callback(self._notifications.discard)
-
-    async def _notify(self, notifier: Notifier, operation: Operation) -> None:
-        """A failure becomes an event, and does not affect the backup."""
+        if operation.kind != "Backup":
+            return
         report = BackupReport(
             database=self._database.address,
             name=operation.name,
@@ -118,13 +113,24 @@ class Backups:
             backup_id=operation.manifest.body.file if operation.manifest else None,
             failed_stores=operation.pending_stores,
             messages=[operation.message],
-            assess=None if self._stop.is_set() else self.assess,
         )
+        self.notify(report)
+
+    def notify(self, report: BackupReport) -> None:
+        """Send the report in the background, if there is a URL for it."""
+        if notifier := self._settings.notifier:
+            task = asyncio.create_task(self._send(notifier, report))
+            self._notifications.add(task)
+            task.add_done_callback(self._notifications.discard)
+
+    async def _send(self, notifier: Notifier, report: BackupReport) -> None:
+        """A failure becomes an event, and does not affect the backup."""
+        report.assess = None if self._stop.is_set() else self.assess
         try:
             async with self._notifying:  # A late failure after a success would leave a monitor in the failed state.
                 await notifier.send(report)
         except Unavailable as error:
-            self.operations.record(f"Backup/{operation.name}", "NotificationFailed", str(error), warning=True)
+            self.operations.record(f"Backup/{report.name}", "NotificationFailed", str(error), warning=True)
 
     async def require_space_for_anonymous_backup(self) -> None:
         """Raises Unauthorized once such backups take more of a disk than is free, so that they cannot fill it."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import replace
@@ -12,8 +13,10 @@ from typing import Protocol
 
 from matriarch.backup.continuous import ALREADY_RUNNING, ContinuousState, Failure
 from matriarch.common.errors import MatriarchError
+from matriarch.decide.health.notification import is_notification_due
 from matriarch.decide.objects import rfc3339
 from matriarch.local.configuration import Settings
+from matriarch.local.notification import BackupReport
 from matriarch.serve.backups import Backups
 from matriarch.serve.database import Database
 
@@ -128,16 +131,40 @@ class ContinuousBackup:
             await asyncio.sleep(RESTART_SECONDS)
 
     async def _report_changes(self) -> None:
-        """Record one event for each new reason of a failure, and one when the recovery point advances again."""
+        """Record one event for each new reason of a failure, and one when the recovery point advances again.
+
+        A failure that lasts gets one notification, and so does its end.
+        """
         subject = f"Database/{self._database.name}"
         record = self._backups.operations.record
         failed: ContinuousState | None = None
+        failed_at = 0.0
+        has_notified = False
         while (state := self.state) is not None:
             if state.failure is not None:
+                if failed is None:
+                    failed_at = time.monotonic()
                 if failed is None or failed.failure is None or failed.failure.reason != state.failure.reason:
                     record(subject, "ContinuousBackupFailed", state.failure.message, warning=True)
                 failed = state
-            elif failed is not None and state.recovery_point != failed.recovery_point:
+                if not has_notified and is_notification_due(state.failure.reason, time.monotonic() - failed_at):
+                    self._notify(state.failure)
+                    has_notified = True
+            elif failed is not None and state.recovery_point not in (None, failed.recovery_point):
                 record(subject, "ContinuousBackupResumed", "Changes are stored again.")
+                if has_notified:
+                    self._notify(None)
                 failed = None
+                has_notified = False
             await asyncio.sleep(POLL_SECONDS)
+
+    def _notify(self, failure: Failure | None) -> None:
+        self._backups.invalidate()
+        report = BackupReport(
+            database=self._database.address,
+            name="continuous",
+            is_continuous=True,
+            is_complete=failure is None,
+            messages=[] if failure is None else [failure.message],
+        )
+        self._backups.notify(report)

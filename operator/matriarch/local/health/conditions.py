@@ -11,6 +11,7 @@ from matriarch.common.errors import MatriarchError
 from matriarch.common.plural import counted
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup import emptied
+from matriarch.decide.backup.recovery_point import UNREADABLE
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.cluster import NEXT_RUN_GRACE
@@ -70,6 +71,8 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
         return "WalGap", contents.wal_gap
     if contents.problem is not None:
         return "StoreDamaged" if contents.readable else "StoreUnavailable", contents.problem
+    if contents.read_refusal:
+        return UNREADABLE, contents.read_refusal
     if policy.lacks_key:
         return Reason.KEY_MISSING, NO_KEY
 

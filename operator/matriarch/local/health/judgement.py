@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from matriarch.backup.continuous import Failure, tablespace_refusal
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
+from matriarch.decide.backup.recovery_point import UNREADABLE
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import HealthFacts, assess
@@ -121,6 +122,8 @@ async def _shipping_conditions(
 ) -> list[Condition]:
     policy = settings.backups
     failure = facts.continuous.failure if facts.continuous is not None else None
+    if failure and failure.reason == UNREADABLE and any(store.contents.read_refusal for store in facts.stores):
+        return []  # BackupHealthy reports it.
     tablespaces = facts.database.tablespaces if isinstance(facts.database, DatabaseState) else ()
     if failure is None and tablespaces and is_continuous:
         failure = Failure.of(tablespace_refusal(tablespaces))

@@ -14,6 +14,7 @@ import msgspec
 from matriarch.decide.backup.integrity import Missing
 from matriarch.decide.backup.losses import MAX_REMEMBERED, Loss, SeenBackup, find_losses, remember
 from matriarch.local import last_results
+from matriarch.local.health.earlier_versions import advise_earlier_versions
 from matriarch.repository import integrity
 from matriarch.repository.catalog import Catalog, read_catalog
 from matriarch.repository.generations import OpenStore, list_generations
@@ -88,8 +89,9 @@ def describe_losses(store_address: str, losses: Iterable[Loss]) -> str | None:
         return None
     first, *others = [loss.message for loss in losses if loss.token in tokens]
     more = f" There are {len(others)} more such findings." if len(others) > 1 else "".join(f" {o}" for o in others)
+    versions = advise_earlier_versions(store_address)
     return (
-        f"{store_address} has lost backups, so retention waits. {first}{more} After investigating, "
+        f"{store_address} has lost backups, so retention waits. {first}{more}{versions} After investigating, "
         f"{how_to_acknowledge(readable_project(), ','.join(tokens))}."
     )
 

@@ -16,26 +16,28 @@ from matriarch.backup.postgresql.wal_archive.overview import restorable_now
 from matriarch.backup.sqlite.pages import states as sqlite_states
 from matriarch.common.cache import Cached
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import MatriarchError
+from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.decide.backup.emptied import Emptying
 from matriarch.decide.backup.losses import Loss
 from matriarch.decide.recovery.ranges import Range, choose_latest
 from matriarch.local.configuration import BackupPolicy, Settings
+from matriarch.local.health.earlier_versions import advise_earlier_versions
 from matriarch.local.health.loss_watch import LossWatch
 from matriarch.local.ownership.backups import own_backups
 from matriarch.local.ownership.folder import folder_for_backup
 from matriarch.local.ranges import backup_ranges, stream_range
 from matriarch.local.stores import STORE_OUTAGE, probe
 from matriarch.repository import catalog
+from matriarch.repository.base_proof import try_reading_backup, unreadable
 from matriarch.repository.emptied import current_emptying
 from matriarch.repository.generations import OpenStore, list_generations
 from matriarch.repository.history import merge
 from matriarch.repository.inventory import Inspector
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_cache import ManifestCache
-from matriarch.repository.manifest_index import sequence_in_key
+from matriarch.repository.manifest_index import BrokenManifest, sequence_in_key
 from matriarch.repository.spec import StoreSpec
-from matriarch.repository.stored_backup import StoredBackup
+from matriarch.repository.stored_backup import DefectKind, StoredBackup
 from matriarch.repository.stores.base import Store
 from matriarch.repository.stores.factory import open_store
 from matriarch.settings.stores import address
@@ -72,8 +74,12 @@ class StoreContents:
     """Those of all generations, also the acknowledged ones."""
     is_newest_damaged: bool = False
     """A restore of `latest` may then be refused until another backup follows."""
+    read_refusal: str = ""
+    """Why the data that a restore of `latest` needs cannot be read, although it is listed."""
 
     def ranges(self, store: str, now: datetime) -> list[Range]:
+        if self.read_refusal:
+            return []
         ranges = list(backup_ranges(store, self.backups, now, needs_encryption=self.has_key))
         if self.stream is not None and choose_latest(ranges) is not None:
             ranges.append(stream_range(store, self.stream))
@@ -107,7 +113,7 @@ class StoreReader:
         self.open_folder: OpenStore = cache(
             lambda folder: self._downloads.attach(open_store(folder, stop, outage=STORE_OUTAGE))
         )
-        self._reader = cache(lambda folder: _FolderReader(self.open_folder(folder), settings.backups))
+        self._reader = cache(lambda folder: _FolderReader(self.open_folder(folder), settings.backups, self.address))
         # A restore refuses a file that is open, and this reads in the background.
         self.own = own_backups(settings.subject, settings.backups.keys, may_open=False)
         self.own_ids: set[str] = set()  # as of the last reading
@@ -126,7 +132,7 @@ class StoreReader:
 
     async def _read_store(self) -> StoreContents:
         try:
-            folders = await asyncio.to_thread(self._read_generations)
+            folders = await asyncio.to_thread(self._read_current_generations)
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
         if len(folders) > 1:
@@ -139,6 +145,13 @@ class StoreReader:
         other_backups = tuple(backup for contents in folders.values() for backup in contents.backups)
         self.own_ids = {backup.id for backup in (*current.backups, *other_backups)}
         return replace(current, others=other_backups, foreign=foreign)
+
+    def _read_current_generations(self) -> dict[StoreSpec, StoreContents]:
+        try:
+            return self._read_generations()
+        except catalog.ManifestChanged:  # Whatever overwrote one manifest may have overwritten all remembered ones.
+            self._reader.cache_clear()
+            return self._read_generations()
 
     def _read_generations(self) -> dict[StoreSpec, StoreContents]:
         self._downloads.clear()
@@ -156,8 +169,9 @@ class StoreReader:
 class _FolderReader:
     """Reads one generation, and remembers what it has seen."""
 
-    def __init__(self, store: Store, policy: BackupPolicy) -> None:
+    def __init__(self, store: Store, policy: BackupPolicy, root_address: str) -> None:
         self._store = store
+        self._root_address = root_address
         self._policy = policy
         self._manifests: dict[str, Manifest] = {}  # newest first
         self._all_read_at = self._newest_read_at = time.monotonic()
@@ -194,17 +208,20 @@ class _FolderReader:
         try:
             own_ids = {manifest.body.id for manifest in listing.manifests if among(self._store, manifest)}
             inspected = self._inspect(listing, own_ids)
-            stream = self._stream_end([backup for backup in inspected if backup.id in own_ids], listing)
+            backups = tuple(backup for backup in inspected if backup.id in own_ids)
+            stream = self._stream_end(backups, listing)
+            read_refusal = self._try_reading(backups, has_stream=stream is not None)
+        except catalog.ManifestChanged:
+            raise
         except MatriarchError as error:
             return StoreContents(problem=str(error), readable=False)
-        backups = tuple(backup for backup in inspected if backup.id in own_ids)
         foreign = tuple(backup for backup in inspected if backup.id not in own_ids)
         newest_problem = backups[0].problem if backups else None
+        if newest_problem and not backups[0].is_good_except(DefectKind.SUSPECT, DefectKind.FAILED_CHECK):
+            newest_problem += advise_earlier_versions(self._root_address)
         good = next((backup.manifest.body.name for backup in backups if backup.is_good), None)
         alternative = f" The newest good backup is {good}." if good else ""
-        manifest_errors = [
-            f"{broken.error}{alternative} Repair or delete {broken.key} in the store." for broken in listing.broken
-        ]
+        manifest_errors = [self._describe_broken(broken, alternative) for broken in listing.broken]
         newest_sequence = backups[0].manifest.body.sequence if backups else 0
         has_broken_newest = any(sequence_in_key(broken.key) > newest_sequence for broken in listing.broken)
         problems = [newest_problem, *manifest_errors, self._wal_gap]
@@ -220,9 +237,29 @@ class _FolderReader:
             wal_gap=self._wal_gap,
             earlier_gap=self._earlier_gap,
             is_newest_damaged=bool(newest_problem) or has_broken_newest,
+            read_refusal=read_refusal,
         )
 
-    def _stream_end(self, own: list[StoredBackup], listing: catalog.Catalog) -> StreamEnd | None:
+    def _describe_broken(self, broken: BrokenManifest, alternative: str) -> str:
+        # A manifest that has a newer format, or that may not be read, has not changed.
+        versions = advise_earlier_versions(self._root_address) if isinstance(broken.error, Corrupt) else ""
+        repair = "Otherwise, repair" if versions else "Repair"
+        return f"{broken.error}{alternative}{versions} {repair} or delete {broken.key} in the store."
+
+    def _try_reading(self, own: tuple[StoredBackup, ...], *, has_stream: bool) -> str:
+        """Try the newest good backup, and the base backup of a WAL archive. Return a refusal, or an empty string."""
+        good = [backup.manifest for backup in own if backup.is_good]
+        bases = [manifest for manifest in good if has_stream and manifest.body.physical]
+        needed = {manifest.key: manifest for manifest in (*good[:1], *bases[:1])}
+        try:
+            for manifest in needed.values():
+                with contextlib.suppress(Corrupt):  # It was deleted just now, as the next reading will show.
+                    try_reading_backup(self._store, manifest)
+        except Refused as refusal:
+            return str(unreadable(self._store, refusal))
+        return ""
+
+    def _stream_end(self, own: tuple[StoredBackup, ...], listing: catalog.Catalog) -> StreamEnd | None:
         is_sqlite = any(backup.manifest.body.sqlite for backup in own)
         if not is_sqlite and not any(manifest.body.physical for manifest in listing.manifests):
             return None

@@ -37,6 +37,7 @@ from matriarch.decide.backup.continuous_wal import (
 from matriarch.decide.restore.recovery_window import BaseBackup
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.repository import generations
+from matriarch.repository.base_proof import unreadable
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
@@ -88,6 +89,7 @@ class _Progress:
     recovery_point: datetime | None = None
     upload_failure: Failure | None = None
     base_failure: Failure | None = None
+    read_failure: Failure | None = None  # of the last proof
     unsent: Segment | None = None  # A restart of the server may remove its own copy.
     switched_at: float = float("-inf")  # when a segment was last closed, by the monotonic clock
     retention_at: float = float("-inf")
@@ -107,7 +109,8 @@ class ServerArchiver:
     @property
     def state(self) -> ContinuousState:
         progress = self._progress
-        return ContinuousState(progress.recovery_point, progress.upload_failure or progress.base_failure)
+        failure = progress.upload_failure or progress.base_failure or progress.read_failure
+        return ContinuousState(None if progress.read_failure else progress.recovery_point, failure)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -448,7 +451,7 @@ class _Connection:
         """Return why the newest base backup no longer reaches the archive's end, or an empty string."""
         folder = self._folder
         base = self._bases[0]
-        if not await in_thread(lambda: folder.is_still_good(base)):
+        if not await self._may_be_intact(base):
             return f"The base backup {base.id} in {folder.store.address} is missing or damaged."
         last = self._live.name_at(copier.archived - 1)  # first, so that the listing has it
         listing = await in_thread(lambda: folder.list_after(base))
@@ -461,8 +464,20 @@ class _Connection:
         name = self._live.name_at(connected_from - 1)
         return f"{name} in {folder.store.address} is missing, is damaged or cannot be replayed."
 
+    async def _may_be_intact(self, base: BaseBackup) -> bool:
+        """A base backup that cannot be read is not lost, so archiving continues for when it can."""
+        try:
+            is_proved = await in_thread(lambda: self._folder.prove(base))
+        except Refused as refusal:
+            self._progress.read_failure = Failure.of(unreadable(self._folder.store, refusal))
+            return True
+        self._progress.read_failure = None
+        return is_proved
+
     async def _read_bases(self) -> None:
-        self._bases = await in_thread(lambda: self._folder.bases(self._live.facts))
+        bases = await in_thread(lambda: self._folder.bases(self._live.facts))
+        if bases or self._progress.read_failure is None:  # Manifests that cannot be read look like a loss.
+            self._bases = bases
         self._bases_read_at = time.monotonic()
 
     async def _close_gap(self) -> None:

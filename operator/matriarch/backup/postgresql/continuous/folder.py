@@ -22,11 +22,10 @@ from matriarch.decide.backup.continuous_wal import MAX_BASES_PER_HOUR
 from matriarch.decide.restore.recovery_window import BaseBackup, IdleRecord, all_timeline_starts, connected_from, leads
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, WalPosition
-from matriarch.repository import catalog, ownership
+from matriarch.repository import ownership
+from matriarch.repository.base_proof import prove_base
 from matriarch.repository.crypto.keys import Kek
-from matriarch.repository.failed_checks import read_failure
 from matriarch.repository.inventory import Inspector
-from matriarch.repository.manifest import Manifest
 from matriarch.repository.manifest_index import ManifestIndex
 from matriarch.repository.names import timestamp
 from matriarch.repository.spec import StoreSpec
@@ -45,9 +44,11 @@ class ArchiveEnd:
     """An LSN from which the archive reaches `last` without a gap. There may be more WAL before it."""
 
 
-def good_bases(store: Store, keys: tuple[Kek, ...], limit: int) -> list[StoredBackup]:
+def good_bases(
+    store: Store, keys: tuple[Kek, ...], limit: int, index: ManifestIndex | None = None
+) -> list[StoredBackup]:
     """Return the newest physical backups that these keys can restore."""
-    index = ManifestIndex(store)
+    index = index or ManifestIndex(store)
     inspector = Inspector(store, index, keys)
     bases = []
     for manifest in index.walk():
@@ -70,7 +71,7 @@ class ArchiveFolder:
         self.store = open_store(spec, stop, outage=_STORE_OUTAGE)
         self.wal = open_reader(self.store, keys, system)
         self._is_full = False
-        self._manifests: dict[str, Manifest] = {}
+        self._index: ManifestIndex | None = None  # as `bases` has last read it
         self._record: IdleRecord | None = None
 
     def claim(self) -> str:
@@ -85,17 +86,16 @@ class ArchiveFolder:
 
     def bases(self, server: WalFacts) -> list[BaseBackup]:
         """Return the newest good base backups from which the server's timeline descends, newest first."""
-        manifests = [backup.manifest for backup in good_bases(self.store, self.keys, MAX_BASES_PER_HOUR)]
-        self._manifests = {manifest.body.id: manifest for manifest in manifests}
-        newest = [base_of(manifest.body) for manifest in manifests]
+        index = ManifestIndex(self.store)
+        backups = good_bases(self.store, self.keys, MAX_BASES_PER_HOUR, index)
+        self._index = index
+        newest = [base_of(backup.manifest.body) for backup in backups]
         return [base for base in newest if base.timeline == server.timeline or leads(base, server.history)]
 
-    def is_still_good(self, base: BaseBackup) -> bool:
-        """Check a backup that `bases` has returned last, with fewer requests."""
-        manifest = self._manifests.get(base.id)
-        if manifest is None or self.store.size(manifest.key) is None:
-            return False
-        return catalog.is_complete(self.store, manifest) and read_failure(self.store, manifest) is None
+    def prove(self, base: BaseBackup) -> bool:
+        """Apply `prove_base` to a backup that `bases` has returned last, without listing the manifests again."""
+        manifest = self._index.get(base.id) if self._index else None
+        return manifest is not None and prove_base(self.store, manifest, self._index)
 
     def find_end(self) -> ArchiveEnd | None:
         """Return None if the folder has no WAL. Usually, only the WAL after the newest base backup is listed."""

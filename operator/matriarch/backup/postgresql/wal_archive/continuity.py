@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import takewhile
 
-from matriarch.backup.postgresql.wal_archive.base_proof import BaseFinder
+from matriarch.backup.postgresql.wal_archive.base_finder import BaseFinder
 from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, parse
 from matriarch.backup.postgresql.wal_archive.report import ArchiverReport
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
@@ -199,10 +199,9 @@ class ContinuityWatch:
         assert self._bases is not None
         proof = Proof(place=self._store.address + self._suffix, started_at=time.time())
         try:
-            if (base := self._bases.newest_good()) is None:
+            if (base := self._bases.newest_proved()) is None:
                 return proof
             assert base.body.physical is not None
-            self._bases.try_reading(base)
             lost_segment = scan.prove(parse_lsn(base.body.physical.stop_lsn))
         except Refused as error:
             return replace(proof, refusal=str(error))

@@ -20,14 +20,14 @@ from pathlib import Path
 from matriarch.backup.continuous import ContinuousState, Failure, require_decrypting_key
 from matriarch.backup.sqlite.pages.chain_writer import ChainWriter, PendingChangeSet, find_base
 from matriarch.backup.sqlite.pages.scan import FileStamp, scan
-from matriarch.backup.sqlite.pages.states import is_good_base
 from matriarch.backup.sqlite.pod_volume import undisturbed
 from matriarch.common.backoff import backoff
 from matriarch.common.cancellation import StopFlag
-from matriarch.common.errors import MatriarchError
+from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import keeping_reserve
 from matriarch.decide.sqlite.scan_pace import ScanCost, seconds_between_scans
+from matriarch.repository.base_proof import prove_base, unreadable
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
 from matriarch.sql.sqlite.database import translate_errors
@@ -39,7 +39,7 @@ RETRY_SECONDS = 5.0
 BASE_POLL_SECONDS = 1.0
 IDLE_RECORD_SECONDS = 60.0
 DAMAGE_POLL_SECONDS = 45.0  # so that every second round reads the records, at the default interval
-REVIEW_SECONDS = 300.0  # between two checks that the base and the chain are still in the store
+REVIEW_SECONDS = 180.0  # between two checks that the base and the chain are still in the store, and can be read
 FINAL_ROUND_SECONDS = 10.0
 LONG_CHAIN = 25_000  # change sets: over a week at the default interval
 _IN_MEMORY_BYTES = 4 << 20  # More changed pages wait in a temporary file that has no name.
@@ -71,6 +71,7 @@ class Shipper:
         self._pending: PendingChangeSet | None = None
         self._stored_stamp: FileStamp | None = None
         self._manifest_keys: list[str] = []
+        self._read_failure: Failure | None = None  # of the last proof of the base
         self._cost: ScanCost | None = None
         # These are by the monotonic clock.
         self._next_scan = self._next_review = self._next_idle_record = self._next_damage_poll = -math.inf
@@ -92,7 +93,8 @@ class Shipper:
         while not self._finishing.is_set():
             start = time.monotonic()
             self._attempt()
-            failures = failures + 1 if self.state.failure is not None else 0
+            has_failed = self.state.failure not in (None, self._read_failure)
+            failures = failures + 1 if has_failed else 0
             if failures:
                 delay = backoff(failures, RETRY_SECONDS, self._interval)
             else:
@@ -108,7 +110,7 @@ class Shipper:
         """End the chain, and discard the changes that were not uploaded."""
         if self._pending is not None:
             self._pending.pages.close()
-        self._writer = self._pending = self._stored_stamp = None
+        self._writer = self._pending = self._stored_stamp = self._read_failure = None
 
     def finish(self) -> None:
         """Ask `run` for a last round. The caller sets the stop flag if that takes over FINAL_ROUND_SECONDS."""
@@ -154,7 +156,10 @@ class Shipper:
         if time.monotonic() >= self._next_idle_record:
             self._writer.record_idle(store, now)
             self._next_idle_record = time.monotonic() + IDLE_RECORD_SECONDS
-        self.state = ContinuousState(now)
+        self._report_stored(now)
+
+    def _report_stored(self, until: datetime) -> None:
+        self.state = ContinuousState(None if self._read_failure else until, self._read_failure)
 
     def _suspects_damage(self) -> bool:
         """Poll for a lost end, and for the record that `verify`, a drill or a restore leaves when it meets damage."""
@@ -179,7 +184,7 @@ class Shipper:
         keys = self._list_manifests(store)  # before the search, so that a backup in between is noticed next time
         base = find_base(store, self._path, destination.key)
         writer = self._writer
-        if writer is not None and not (is_good_base(store, writer.base.manifest) and writer.review(store)):
+        if writer is not None and not (writer.review(store) and self._may_be_intact(store, writer)):
             # Its recovery point must not be stated while the base of the next chain is downloaded.
             self.state = ContinuousState(failure=self.state.failure)
             self.close()
@@ -188,10 +193,21 @@ class Shipper:
         elif self._writer is None or self._writer.base.body.id != base.body.id:
             self.needs_base = False
             self._writer = ChainWriter(store, base, self._stop)
+            self._read_failure = None
         self.needs_base = self._writer is None or self._writer.length >= LONG_CHAIN
         self._manifest_keys = [key for key in keys if key > self._listing_start()]
         self._next_review = time.monotonic() + REVIEW_SECONDS
         self._next_damage_poll = time.monotonic() + DAMAGE_POLL_SECONDS
+
+    def _may_be_intact(self, store: Store, writer: ChainWriter) -> bool:
+        """A base that cannot be read is not lost, so its chain continues for when it can."""
+        try:
+            is_proved = prove_base(store, writer.base.manifest)
+        except Refused as refusal:
+            self._read_failure = Failure.of(unreadable(store, refusal))
+            return True
+        self._read_failure = None
+        return is_proved
 
     def _list_manifests(self, store: Store) -> list[str]:
         return [entry.key for entry in store.list("manifests", after=self._listing_start())]
@@ -237,4 +253,4 @@ class Shipper:
         pending.pages.close()
         self._pending = None
         self._next_idle_record = time.monotonic() + IDLE_RECORD_SECONDS
-        self.state = ContinuousState(pending.scan.began)
+        self._report_stored(pending.scan.began)
