@@ -14,11 +14,11 @@ pytestmark = [pytest.mark.timeout(1800), pytest.mark.beside, pytest.mark.usefixt
 HISTORIES = [
     generate(CLUSTER, seed=4, steps=10),
     History.parse("cluster bucket 7d: write; delete_backup_resources; restore command latest place"),
-    History.parse("cluster bucket 7d: damage deny reads"),
+    History.parse("cluster bucket 7d: backup physical; damage delete base; damage corrupt base"),
 ]
 
 
-@pytest.mark.parametrize("history", HISTORIES, ids=["a seed", "without Backup resources", "denied reads"])
+@pytest.mark.parametrize("history", HISTORIES, ids=["a seed", "without Backup resources", "a drill after a loss"])
 def test_no_law_is_broken(history):
     result = play(history, Checkout())
     print(result.log)

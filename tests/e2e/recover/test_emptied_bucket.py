@@ -1,4 +1,4 @@
-"""The ransomware plan brings the data back from a locked bucket whose current objects were all deleted."""
+"""The ransomware plan brings the data back from a locked bucket whose current objects were deleted or overwritten."""
 
 import pytest
 
@@ -14,7 +14,8 @@ BUCKET = "e2e-emptied"
 TIMEOUT = 300.0  # seconds for each step, on a busy machine
 
 
-def test_the_plan_reads_the_versions_from_before_the_attack(kube_cluster, kubectl, namespace, tmp_path):
+@pytest.mark.parametrize("how", ["emptied", "packs overwritten"])
+def test_the_plan_reads_the_versions_from_before_the_attack(kube_cluster, kubectl, namespace, tmp_path, how):
     server = kube_cluster.s3()
     server.make_bucket(BUCKET, versioning=True, object_lock=True)
     keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
@@ -41,8 +42,14 @@ def test_the_plan_reads_the_versions_from_before_the_attack(kube_cluster, kubect
     attack = ledger.database().value("SELECT pg_sleep(2)::text || clock_timestamp()::text")
     ledger.database().execute("DELETE FROM invoice")
     client = server.client()
-    for entry in client.list_objects_v2(Bucket=BUCKET, Prefix=folder)["Contents"]:
-        client.delete_object(Bucket=BUCKET, Key=entry["Key"])
+    if how == "emptied":
+        kubectl.delete("backup", "base", namespace)  # Only the cluster still names the bucket.
+        for entry in client.list_objects_v2(Bucket=BUCKET, Prefix=folder)["Contents"]:
+            client.delete_object(Bucket=BUCKET, Key=entry["Key"])
+    else:  # The first Restore finds this only after it has created its cluster.
+        for entry in client.list_objects_v2(Bucket=BUCKET, Prefix=f"{folder}/physical/")["Contents"]:
+            if ".pack." in entry["Key"]:
+                client.put_object(Bucket=BUCKET, Key=entry["Key"], Body=bytes(entry["Size"]))
 
     options = ("--scenario", "ransomware", "--before", attack, "--evidence-dir", str(tmp_path), "--yes")
     result = matriarch(ledger, "recover", "ledger", *options)

@@ -6,7 +6,7 @@ import json
 import time
 from collections.abc import Callable
 
-from matriarch.decide.backup.recoverable import recovery_windows
+from matriarch.decide.backup.recovery_point import recovery_windows
 from tests.histories import laws
 from tests.histories.cluster.machine import NAME, PATIENCE, ClusterMachine
 from tests.histories.cluster.restores import ENTRIES, in_kubernetes

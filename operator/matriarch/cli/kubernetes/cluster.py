@@ -22,7 +22,7 @@ from matriarch.common import console
 from matriarch.common.console import ago, printable
 from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.progress import size
-from matriarch.decide.backup.recoverable import recovery_windows
+from matriarch.decide.backup.recovery_point import recovery_windows
 from matriarch.decide.cluster import stale_status
 from matriarch.decide.health.cluster import assess_cluster
 from matriarch.decide.releases import too_old_refusal
@@ -305,7 +305,9 @@ def _backup_line(obj: Object, assessment: Assessment, now: datetime) -> str:
     health = "ok" if is_true(obj, "BackupHealthy") else "unknown"
     if assessment.has_critical("backups"):
         health = "NOT OK"
-    last_success = f"last {ago(last['lastSuccessAt'], now)}" if last.get("lastSuccessAt") else "none yet"
+    bases = (last.get("bases") or {}).get("backups") or [{}]  # They outlast their Backup resources.
+    finished_at = last.get("lastSuccessAt") or bases[-1].get("finishedAt")
+    last_success = f"last {ago(finished_at, now)}" if finished_at else "none yet"
     return f"{health}   {last_success}"
 
 

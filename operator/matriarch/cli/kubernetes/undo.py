@@ -21,12 +21,12 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.choice import (
     SourceCluster,
-    choose_backup,
+    choose_for_target,
 )
 from matriarch.decide.backup.record import BackupRecord, finish_order, parse_backups
-from matriarch.decide.objects import status_of
+from matriarch.decide.objects import Manifest, status_of
 from matriarch.decide.restore.cache import stale_cache_warning
-from matriarch.decide.restore.pitr import Target
+from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.live_spec import REPORT_PORT, UndoReport
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden
@@ -61,9 +61,8 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
 
     async def work(kube: PodClient, here: str) -> tuple[Object, Object, UndoReport | None]:
         cluster = await kubernetes.get_cluster(kube, here, name)
-        backup = choose_source(cluster, parse_backups(await backups_of(kube, here, name)))
+        restore["spec"]["source"] = choose_source(cluster, parse_backups(await backups_of(kube, here, name)))
         restore["metadata"]["namespace"] = here
-        restore["spec"]["source"] = {"backup": {"name": backup}}
         created = await create_restore(kube, restore)
         fetch = asyncio.create_task(_fetch_report(kube, here, created["metadata"]["name"], token))
         try:
@@ -89,8 +88,8 @@ def undo(name: str, since: datetime, until: datetime | None, options: UndoOption
         terminal.show_result({"summary": message}, console.printable(message), as_json=options.as_json)
 
 
-def choose_source(cluster: Object, backups: list[BackupRecord]) -> str:
-    """Return a physical Backup beside the WAL archive. It locates the store; the Job may use an older one."""
+def choose_source(cluster: Object, backups: list[BackupRecord]) -> Manifest:
+    """Return a Restore's source that locates the WAL archive. The Job chooses the base backup there."""
     name = cluster["metadata"]["name"]
     instead = f"Get the old rows with `matriarch restore {name} --table T --into-schema S`."
     if members(cluster) or PARENT_LABEL in cluster["metadata"].get("labels", {}):
@@ -108,11 +107,12 @@ def choose_source(cluster: Object, backups: list[BackupRecord]) -> str:
         and backup.can_attempt_restore
         and (backup.store, backup.system_identifier) == (present.archive_store, present.system_identifier)
     ]
+    if any(backup.is_good for backup in bases) or present.archive_reaches(LATEST):
+        return choose_for_target(bases, LATEST, present).source(present)
     if not bases:
         raise Refused(f"{name} has no WAL archive with a physical Backup. {instead}", reason=Reason.BACKUP_NOT_FOUND)
-    if not any(backup.is_good for backup in bases):  # The store may have a good one whose resource was pruned.
-        return max(bases, key=finish_order).name
-    return choose_backup(bases, Target("latest"), present).name
+    # The store may have a good one whose resource was pruned.
+    return {"backup": {"name": max(bases, key=finish_order).name}}
 
 
 async def _fetch_report(kube: PodClient, namespace: str, restore: str, token: bytes) -> UndoReport | None:

@@ -26,6 +26,7 @@ from matriarch.decide.recover.diagnosis import (
     Scenario,
     SiteAddress,
 )
+from matriarch.decide.recover.earlier_versions import archive_source
 from matriarch.decide.replica_cluster.token import authorities
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import with_current_status
@@ -151,6 +152,7 @@ def read_cluster(cluster: Object) -> Cluster:
         app_secret=names.app_secret(cluster["metadata"]["name"], password_sources),
         password_sources=tuple(sorted(password_sources)),
         archive_store=archive.get("store") or (automatic.get("store", "") if automatic.get("proven") else ""),
+        archive_source=archive_source(cluster),
         system_identifier=status.get("systemIdentifier") or "",
         source=SourceCluster.parse(cluster),
         client_access=client_access(cluster),

@@ -96,13 +96,13 @@ async def reclone(context: Context, step: RecoveryStep) -> StepResult:
         claim = await kube.get("PersistentVolumeClaim", namespace, name)
         if claim is not None and claim["metadata"]["uid"] != step.details["volumeUid"]:
             break
-        await _delete_finished_pods(context, name)
+        await delete_finished_pods(context, context.cluster, name)
     return done()
 
 
-async def _delete_finished_pods(context: Context, claim: str) -> None:
-    """The Pod of a finished physical backup would keep the PVC from being deleted until its Job expires."""
-    for pod in await context.kube.list("Pod", context.namespace, {BACKUP_OF_LABEL: context.cluster}):
+async def delete_finished_pods(context: Context, cluster: str, claim: str) -> None:
+    """The Pod of a finished backup or restore would keep the PVC from being deleted until its Job expires."""
+    for pod in await context.kube.list("Pod", context.namespace, {BACKUP_OF_LABEL: cluster}):
         claims = [volume.get("persistentVolumeClaim", {}).get("claimName") for volume in pod["spec"].get("volumes", ())]
         if claim in claims and pod["status"].get("phase") in ("Succeeded", "Failed"):
             await context.kube.delete("Pod", context.namespace, pod["metadata"]["name"], grace=0)

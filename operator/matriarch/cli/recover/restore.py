@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Mapping
 from typing import Any
@@ -9,7 +10,8 @@ from typing import Any
 from matriarch.cli.kubernetes.backups import wait_for
 from matriarch.cli.kubernetes.cluster import API, condition, is_true
 from matriarch.cli.kubernetes.superuser import superuser_session
-from matriarch.cli.recover.context import Context, StepFailed, done
+from matriarch.cli.recover.context import POLL_SECONDS, Context, StepFailed, done
+from matriarch.cli.recover.instances import delete_finished_pods
 from matriarch.common.console import note, printable
 from matriarch.common.errors import Unavailable
 from matriarch.common.reasons import Reason
@@ -18,6 +20,7 @@ from matriarch.decide.recover.outcome import StepResult, restore_loss
 from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.insights.postgresql.relation_check import check_relations
 from matriarch.kube.client import Object
+from matriarch.resources.names import CLUSTER_LABEL
 from matriarch.sql.sessions import Connection
 
 _NOT_IN_STORE = LOSS_REASONS | {Reason.TARGET_TOO_EARLY, Reason.TARGET_TOO_LATE}  # The latter: without its WAL.
@@ -33,10 +36,12 @@ def restore_manifest(namespace: str, details: Mapping[str, Any]) -> Object:
 async def restore(context: Context, step: RecoveryStep) -> StepResult:
     details = step.details
     finished = await _run_restore(context, details)
-    if "fallback" in details and await _may_fall_back(context, finished, details["fallback"]["name"]):
+    if "fallback" in details and _has_met_loss(finished):
         note(printable(f"  {condition(finished, 'Failed').get('message')}"))
         details = details["fallback"]
         note(printable(f"  reading the bucket as it was at {details['spec']['source']['store']['asOf']}"))
+        if await context.kube.get("Restore", context.namespace, details["name"]) is None:
+            await _remove_unfilled_cluster(context, finished)
         finished = await _run_restore(context, details)
     name = details["name"]
     if is_true(finished, "Failed"):
@@ -54,13 +59,38 @@ async def _run_restore(context: Context, details: Mapping[str, Any]) -> Object:
     return await wait_for(kube, created, context.timeout)
 
 
-async def _may_fall_back(context: Context, first: Object, second_name: str) -> bool:
-    """Return whether the first Restore has met a loss before it created the cluster, whose name the second needs."""
-    if not is_true(first, "Failed") or condition(first, "Failed").get("reason") not in _NOT_IN_STORE:
-        return False
+def _has_met_loss(restore: Object) -> bool:
+    return is_true(restore, "Failed") and condition(restore, "Failed").get("reason") in _NOT_IN_STORE
+
+
+async def _remove_unfilled_cluster(context: Context, failed: Object) -> None:
+    """Free the name for the next Restore. The cluster that a failed one has created never admitted a client."""
     kube = context.kube
-    has_begun = await kube.get("Restore", context.namespace, second_name) is not None
-    return has_begun or await kube.get("DatabaseCluster", context.namespace, first["spec"]["target"]["cluster"]) is None
+    namespace = context.namespace
+    name = failed["spec"]["target"]["cluster"]
+    cluster = await kube.get("DatabaseCluster", namespace, name)
+    uid = failed["status"].get("targetUid")
+    if uid is None or (cluster is not None and cluster["metadata"]["uid"] != uid):
+        return
+    note(printable(f"  deleting the unfilled cluster {name}"))
+    await kube.delete("DatabaseCluster", namespace, name, uid=uid)
+    deadline = time.monotonic() + context.timeout
+    while await kube.get("DatabaseCluster", namespace, name) is not None or await _delete_leftovers(context, name):
+        if time.monotonic() > deadline:
+            raise Unavailable(f"Waited {context.timeout:g} s for the deletion of {name}.", reason=Reason.TIMED_OUT)
+        await asyncio.sleep(POLL_SECONDS)
+
+
+async def _delete_leftovers(context: Context, cluster: str) -> bool:
+    """Return whether there were any. The plan has checked that none of them existed before its Restore."""
+    kube = context.kube
+    has_found = False
+    for kind in ("PersistentVolumeClaim", "Lease"):
+        for leftover in await kube.list(kind, context.namespace, {CLUSTER_LABEL: cluster}):
+            has_found = True
+            await kube.delete(kind, context.namespace, leftover["metadata"]["name"], uid=leftover["metadata"]["uid"])
+            await delete_finished_pods(context, cluster, leftover["metadata"]["name"])
+    return has_found
 
 
 async def verify(context: Context, step: RecoveryStep) -> StepResult:

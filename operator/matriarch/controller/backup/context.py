@@ -25,6 +25,7 @@ from matriarch.decide.backup.record import (
     parse_backups,
     verified_backup_ids,
 )
+from matriarch.decide.backup.store_access import cluster_folder
 from matriarch.decide.jobs import Phase
 from matriarch.decide.migration.backups import rollback_backups
 from matriarch.decide.objects import Manifest, labels_of, parse_time, status_of
@@ -122,7 +123,7 @@ class BackupContext:
         """
         identifier = self.cluster.status.system_identifier if self.cluster is not None else None
         created_at = parse_time(self.cluster.metadata.creation_timestamp) if self.cluster is not None else None
-        folder = backup_store.folder(self.namespace, self.name, identifier) if identifier else None
+        folder = cluster_folder(self.namespace, self.name, identifier) if identifier else None
         return tuple(b for b in self.records if not _is_of_other_data(b, created_at, folder))
 
     @property
@@ -250,7 +251,7 @@ def cluster_store_location(context: BackupContext, desired: str | None) -> Store
     identifier = cluster.status.system_identifier
     return StoreLocation(
         store=store,
-        folder=backup_store.folder(context.namespace, context.name, identifier) if identifier else "",
+        folder=cluster_folder(context.namespace, context.name, identifier) if identifier else "",
         key=defaults.backup_keys[store.name],
         cluster=context.name,
     )

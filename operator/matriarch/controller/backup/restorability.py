@@ -29,6 +29,11 @@ from matriarch.resources.store_secrets import KEY
 _FROM_STORE = "The store check found a defect"  # Backups store it, so the text must not change.
 
 
+def has_lost_objects(backup: BackupRecord) -> bool:
+    """Return whether the store check misses some of its objects. That check also notices when they are back."""
+    return (backup.failure_mark or "").startswith((f"{_FROM_STORE} (Missing)", f"{_FROM_STORE} (Incomplete)"))
+
+
 async def record_attempt(env: Env, namespace: str, file: str | None, report: Result | None, attempt: str) -> None:
     """Apply the result of a Job that read the backup named `file` in its store. `attempt` starts a sentence.
 

@@ -46,16 +46,6 @@ class StoreLocation:
     """Why no Job may use these settings."""
 
 
-def folder(namespace: str, cluster: str, system_identifier: str) -> str:
-    """Return the folder of a cluster's backups, relative to the store's prefix.
-
-    The system identifier lets a cluster that is recreated over its old volumes continue in the same folder, while a
-    different cluster of the same name gets its own. The namespace and name let an administrator who has only the store
-    identify the cluster.
-    """
-    return f"{namespace}/{cluster}-{system_identifier}"
-
-
 def location_of(backup: Backup) -> StoreLocation | None:
     """Return where a Backup was written. Its credentials may be outdated, so Jobs that read it use `locate`."""
     status = backup.status

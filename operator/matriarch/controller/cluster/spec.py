@@ -16,6 +16,7 @@ from matriarch.common.units import quantity
 from matriarch.controller.backup import auto_archive
 from matriarch.controller.backup import store as backup_store
 from matriarch.controller.bootstrap.state import awaited_restore
+from matriarch.decide.backup.store_access import cluster_folder
 from matriarch.decide.cluster.conditions import LOSS_SEEN
 from matriarch.decide.cluster.facts import DesiredCluster, Instance
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
@@ -121,7 +122,7 @@ def source_conflicts(blueprint: Blueprint) -> list[str]:
     system = _SYSTEM_IDENTIFIER.search(archive.folder) if archive is not None else None
     if archive is None or system is None:
         return []
-    own_folder = backup_store.folder(blueprint.namespace, blueprint.name, system[1])
+    own_folder = cluster_folder(blueprint.namespace, blueprint.name, system[1])
     source_address = _address(archive.store, archive.folder)
     stores = blueprint.cluster.spec.backup.stores if blueprint.cluster.spec.backup else ()
     return [

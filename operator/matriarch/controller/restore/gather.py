@@ -39,6 +39,7 @@ from matriarch.controller.restore.view import RestoreView
 from matriarch.controller.sqlite import shipped_restore
 from matriarch.controller.sqlite.restore import read_sqlite_facts
 from matriarch.decide.backup.outcome import backup_outcome
+from matriarch.decide.backup.store_access import cluster_folder
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import parse_time, status_of
 from matriarch.decide.operations.holder import LIVE_RESTORE, RESTORE, Operation
@@ -219,7 +220,7 @@ async def read_hold(env: Env, view: RestoreView) -> None:
     hold = await physical.read_hold(env, context.namespace, context.name)
     replaced_folder = ""
     if hold is not None and hold.replaced and context.stores:
-        replaced_folder = store.folder(context.namespace, context.name, hold.replaced)
+        replaced_folder = cluster_folder(context.namespace, context.name, hold.replaced)
     view.facts = replace(view.facts, hold=hold, left=replaced_folder)
 
 

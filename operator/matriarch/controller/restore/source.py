@@ -43,7 +43,7 @@ from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import status_of
 from matriarch.decide.restore import refusals
 from matriarch.decide.restore.facts import SOURCE_CLUSTER, RestoreStep, StepState
-from matriarch.decide.restore.pitr import Target
+from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.decide.sqlite.backup import is_sqlite_backup
 from matriarch.decide.verdict import Verdict
 from matriarch.jobs.shipping_spec import ShippingMethod
@@ -143,7 +143,8 @@ async def _from_schedule(restore: Restore, name: str, env: Env) -> RestoreSource
 
 
 def _needs_archive(restore: Restore, backups: list[BackupRecord], cluster: SourceCluster) -> bool:
-    if (target := target_of(restore)) is None or cluster.archive_since is None:
+    target = LATEST if restore.spec.undo is not None else target_of(restore)
+    if target is None or cluster.archive_since is None:
         return False
     # Without Backups, the Job also explains a target that is too early.
     return not backups or (cluster.archive_reaches(target) and not choose_for_target(backups, target, cluster).backup)

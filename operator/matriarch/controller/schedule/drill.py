@@ -18,6 +18,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.controller.backup import store
 from matriarch.controller.backup.context import OF_CLUSTER, BackupContext
+from matriarch.controller.backup.restorability import has_lost_objects
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_job, expire_soon, read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus
@@ -130,10 +131,9 @@ def _facts(
 
 
 def _newest_good(context: BackupContext, schedule: str) -> Object | None:
-    """Return the schedule's newest good Backup. One that failed to restore is tried again."""
-    newest = newest_backup(
-        b for b in context.records if b.schedule == schedule and b.can_attempt_restore and b.finished_at and b.file
-    )
+    """Return the schedule's newest good Backup. One that failed to restore is tried again, unless it is known to be lost."""
+    own = [b for b in context.records if b.schedule == schedule and b.can_attempt_restore and b.finished_at and b.file]
+    newest = newest_backup(backup for backup in own if not has_lost_objects(backup)) or newest_backup(own)
     return dict(newest.resource) if newest is not None else None
 
 

@@ -13,6 +13,7 @@ from matriarch.common.records import without_defaults
 from matriarch.controller.backup import store
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
+from matriarch.decide.backup.store_access import cluster_folder
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.sqlite.report import Report
 from matriarch.decide.sqlite.shipping import ShippingFacts, ShippingState
@@ -44,7 +45,7 @@ def shipping_location(
     chosen = settings.shipping_store if settings is not None else None
     if settings is None or chosen is None:
         return None
-    folder = store.folder(cluster.metadata.namespace, cluster.name, identifier)
+    folder = cluster_folder(cluster.metadata.namespace, cluster.name, identifier)
     key = backup_key(cluster.name, settings, chosen) if settings.ships_pages else None
     return StoreLocation(store=chosen, folder=folder, key=key, cluster=cluster.name)
 

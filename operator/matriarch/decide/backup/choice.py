@@ -18,7 +18,7 @@ from matriarch.common.typed_time import to_rfc3339
 from matriarch.decide.backup import recovery_point
 from matriarch.decide.backup.emptied_cluster import emptying_of
 from matriarch.decide.backup.record import BackupRecord, finish_order, newest_backup
-from matriarch.decide.backup.recoverable import archive_store, first_target, recovery_windows
+from matriarch.decide.backup.recoverable import archive_store, first_target
 from matriarch.decide.objects import Manifest, condition_of, parse_time, rfc3339, status_of
 from matriarch.decide.restore.pitr import LATEST, Target
 from matriarch.postgres.lsn import parse_lsn
@@ -56,7 +56,7 @@ class SourceCluster:
         backup = status.get("backup") or {}
         bases = (backup.get("bases") or {}).get("backups") or ()
         # A period before a gap is stated too, although its base backup no longer counts as good.
-        starts = [*map(first_target, bases), *(since for since, _ in recovery_windows(status))]
+        starts = [*map(first_target, bases), *(since for since, _ in recovery_point.recovery_windows(status))]
         return cls(
             created_at=parse_time((cluster or {}).get("metadata", {}).get("creationTimestamp")),
             system_identifier=status.get("systemIdentifier") or "",

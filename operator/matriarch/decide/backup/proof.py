@@ -13,7 +13,7 @@ from typing import Any
 from matriarch.common.reasons import Reason
 from matriarch.common.records import Document
 from matriarch.common.text_limits import MAX_STATUS_TEXT
-from matriarch.decide.backup.recoverable import BASE_MISSING, UNREADABLE
+from matriarch.decide.backup.recovery_point import BASE_MISSING, UNREADABLE
 from matriarch.decide.objects import rfc3339
 
 Status = Mapping[str, Any]

@@ -16,15 +16,11 @@ from typing import Any
 
 from matriarch.common.records import Record
 from matriarch.decide.objects import rfc3339
-from matriarch.decide.restore.recovery_window import merge_periods
 from matriarch.decide.restore.wal_gaps import WalGap
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
 Status = Mapping[str, Any]
 
-BASE_MISSING = "BaseBackupMissing"
-UNREADABLE = "ArchiveUnreadable"
-"""Reasons of `status.recoveryFault`; see `proof.py`."""
 GAP_GRACE = 90.0
 """Seconds in which another instance may still archive a missing segment."""
 
@@ -99,27 +95,6 @@ def current_gap(status: Status, bases: Status | None) -> WalGap | None:
         return None
     since = max((status.get("recoveryWindow") or {}).get("until", ""), gap["after"])
     return WalGap(since=datetime.fromisoformat(since), until=None, lacking=gap["lacking"])
-
-
-def recovery_windows(status: Status) -> list[tuple[str, str]]:
-    """Return the periods to which the cluster can be recovered from its current archive, oldest first."""
-    backup = status.get("backup") or {}
-    live = status.get("recoveryWindow")
-    place = (backup.get("bases") or live or {}).get("place")
-    store: Status = next((entry for entry in backup.get("stores") or () if place and entry.get("place") == place), {})
-    checked = store.get("wal") or {}
-    fault = status.get("recoveryFault")
-    if fault and (fault["reason"] == UNREADABLE or checked.get("checkedAt", "") < fault["since"]):
-        return []  # After a loss, only the next store check shows what remains.
-    periods = [(period["since"], period["until"]) for period in checked.get("windows") or ()]
-    # A backup without later WAL is a single instant, which the status rounds to a time before it.
-    periods = [(since, until) for since, until in periods if since < until]
-    if live and live["place"] == place:
-        # The store knows only when a segment arrived, which may be long after its last commit.
-        periods = [(since, min(until, live["until"])) for since, until in periods if since <= live["until"]]
-        periods.append((live["since"], live["until"]))
-    merged = merge_periods((datetime.fromisoformat(since), datetime.fromisoformat(until)) for since, until in periods)
-    return [(rfc3339(since), rfc3339(until)) for since, until in merged]
 
 
 def archive_store(status: Status) -> str | None:

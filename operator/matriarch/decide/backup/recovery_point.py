@@ -8,18 +8,22 @@ restore of `latest` reaches this time. The sentence of `status`, the health rout
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from matriarch.decide.backup.encryption import has_only_key
 from matriarch.decide.backup.record import BackupRecord, finish_order
-from matriarch.decide.backup.recoverable import BASE_MISSING, UNREADABLE, archive_store
+from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.objects import condition_of, parse_time, rfc3339
+from matriarch.decide.restore.recovery_window import merge_periods
 
 Status = Mapping[str, Any]
 
 MAX_LINK_LAG = timedelta(seconds=15)
 """A link with less lag counts as current, so the recovery point stays this far behind the writers' archives."""
+BASE_MISSING = "BaseBackupMissing"
+UNREADABLE = "ArchiveUnreadable"
+"""Reasons of `status.recoveryFault`; see `proof.py`."""
 _UNREADABLE_STORE = frozenset({
     "StoreUnavailable", "StoreRefused", "BucketMissing", "MissingClaim", "NotConfigured", "StoreInaccessible",
     "CredentialsMissing", "CredentialsRefused", "MissingSecret", "MissingSecretKey", "InvalidSecret",
@@ -65,11 +69,15 @@ def condemns_backups(fault: Status | None) -> bool:
 
 def obstacle(status: Status) -> str | None:
     """Return why the stores restore nothing now, whatever they hold, as the end of a sentence."""
+    if has_only_key({"status": status}):
+        return "the key of the backups has no copy outside this namespace; see the condition BackupKeySaved."
+    return _why_unreadable(status)
+
+
+def _why_unreadable(status: Status) -> str | None:
     cluster = {"status": status}
     backup = status.get("backup") or {}
     stores = backup.get("stores") or ()
-    if has_only_key(cluster):
-        return "the key of the backups has no copy outside this namespace; see the condition BackupKeySaved."
     if condition_of(cluster, "BackupKeysPresent").get("reason") == "KeyGone" and "keyId" not in backup:
         return "the key of the backups is gone; see the condition BackupKeysPresent."
     # With several stores, the one that BackupHealthy names may not hold the newest backup.
@@ -90,6 +98,28 @@ def of_cluster(status: Status, continuous_until: str | None) -> str | None:
     # A restore reads one writer, which has the writes of the others only up to then.
     behind_since = status.get("topology", {}).get("linksBehindSince")
     return min(until, behind_since) if until and behind_since else until
+
+
+def recovery_windows(status: Status) -> list[tuple[str, str]]:
+    """Return the periods to which the cluster can be recovered from its current archive, oldest first."""
+    backup = status.get("backup") or {}
+    live = status.get("recoveryWindow")
+    place = (backup.get("bases") or live or {}).get("place")
+    store: Status = next((entry for entry in backup.get("stores") or () if place and entry.get("place") == place), {})
+    checked = store.get("wal") or {}
+    fault = status.get("recoveryFault")
+    is_unchecked = fault and checked.get("checkedAt", "") < fault["since"]  # Only a check shows what else is lost.
+    if is_unchecked or _why_unreadable(status):
+        return []
+    periods = [(period["since"], period["until"]) for period in checked.get("windows") or ()]
+    # A backup without later WAL is a single instant, which the status rounds to a time before it.
+    periods = [(since, until) for since, until in periods if since < until]
+    if live and live["place"] == place:
+        # The store knows only when a segment arrived, which may be long after its last commit.
+        periods = [(since, min(until, live["until"])) for since, until in periods if since <= live["until"]]
+        periods.append((live["since"], live["until"]))
+    merged = merge_periods((datetime.fromisoformat(since), datetime.fromisoformat(until)) for since, until in periods)
+    return [(rfc3339(since), rfc3339(until)) for since, until in merged]
 
 
 def of_shards(status: Status) -> str | None:

@@ -133,3 +133,13 @@ def _reassigned_secret(earlier: _Bucket, present: Sequence[_Bucket]) -> str | No
         if servers and earlier.server not in servers:
             return entry.secret
     return None
+
+
+def cluster_folder(namespace: str, cluster: str, system_identifier: str) -> str:
+    """Return the folder of a cluster's backups, relative to the store's prefix.
+
+    The system identifier lets a cluster that is recreated over its old volumes continue in the same folder, while a
+    different cluster of the same name gets its own. The namespace and name let an administrator who has only the store
+    identify the cluster.
+    """
+    return f"{namespace}/{cluster}-{system_identifier}"

@@ -90,6 +90,8 @@ class Cluster:
     """The Secrets that `spec.passwords` names."""
     archive_store: str = ""
     """The store with archived WAL, or with the shipped changes of SQLite."""
+    archive_source: dict[str, Any] | None = None
+    """The WAL archive as a Restore's `source.store`, if it is in an S3 bucket."""
     system_identifier: str = ""
     source: SourceCluster = field(default_factory=SourceCluster)
     """What decides which Backup is restored."""

@@ -58,18 +58,25 @@ def _with_target(spec: dict[str, Any], target: str) -> dict[str, Any]:
 def _after_attack(request: Request, diagnosis: Diagnosis, name: str, target: str) -> dict[str, Any]:
     """Return the step's details. Its `fallback` is a second Restore, for a loss that only the first one reveals."""
     assert request.before is not None
-    as_of = request.as_of or earlier_versions.time_before_attack(request.before)
-    earlier = None
-    if (spec := _from_earlier_versions(request, diagnosis, as_of)) is not None:
+
+    def details(spec: dict[str, Any], suffix: str) -> dict[str, Any]:
         inherits = diagnosis.cluster is not None and request.restore_spec is None
         annotations = {SOURCE_CLUSTER: request.cluster} if inherits else {}
-        earlier = {"name": f"{name}-as-of", "spec": _with_target(spec, target), "annotations": annotations}
-    if request.as_of is not None and earlier is None:
-        raise Refused(
-            f"--as-of reads a versioned S3 bucket, and no Backup of {request.cluster} from before the attack is in "
-            "one. Name the bucket in --restore-file (docs/backup/emergencies.md).",
-            reason="BackupNotFound",
-        )
+        return {"name": f"{name}-{suffix}", "spec": _with_target(spec, target), "annotations": annotations}
+
+    untouched = _from_earlier_versions(request, diagnosis, earlier_versions.time_before_attack(request.before))
+    earlier = details(untouched, "as-of") if untouched is not None else None
+    if request.as_of is not None:
+        if (requested := _from_earlier_versions(request, diagnosis, request.as_of)) is None:
+            raise Refused(
+                f"--as-of reads a versioned S3 bucket, and {request.cluster} has no archive or Backup from before the "
+                "attack in one. Name the bucket in --restore-file (docs/backup/emergencies.md).",
+                reason="BackupNotFound",
+            )
+        # Shortly after the attack began, the bucket did not yet have the WAL that reaches that time.
+        fallback = {"fallback": earlier} if request.as_of >= request.before else {}
+        return {**details(requested, "requested"), **fallback}
+
     # A bucket need not have versions, so its present state is tried if it may still be enough.
     try:
         present = {"name": name, "spec": _with_target(_from_present_state(request, diagnosis), target)}
@@ -77,9 +84,7 @@ def _after_attack(request: Request, diagnosis: Diagnosis, name: str, target: str
         if earlier is None:
             raise
         return earlier
-    if earlier is None or (request.backup is not None and request.as_of is None):
-        return present
-    return earlier if request.as_of is not None else {**present, "fallback": earlier}
+    return present if earlier is None or request.backup is not None else {**present, "fallback": earlier}
 
 
 def _from_earlier_versions(request: Request, diagnosis: Diagnosis, as_of: datetime) -> dict[str, Any] | None:

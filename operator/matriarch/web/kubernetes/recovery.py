@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
 from matriarch.decide.backup.record import parse_backups
-from matriarch.decide.backup.recoverable import recovery_windows
+from matriarch.decide.backup.recovery_point import recovery_windows
 from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
 from matriarch.web import models, responses

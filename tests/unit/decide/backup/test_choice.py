@@ -307,4 +307,8 @@ def test_recover(case: Case) -> None:
 
 @table(lambda case: case.target == LATEST and case.cluster == cluster() and case.expected != "BackupNotFound")
 def test_undo(case: Case) -> None:
-    assert undo.choose_source(cluster(), parse_backups(case.backups)) == case.expected
+    assert undo.choose_source(cluster(), parse_backups(case.backups)) == {"backup": {"name": case.expected}}
+
+
+def test_undo_without_backup_resources() -> None:
+    assert undo.choose_source(with_bases(), []) == {"schedule": {"name": "nightly"}}

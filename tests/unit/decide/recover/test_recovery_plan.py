@@ -247,6 +247,12 @@ def test_a_later_state_of_the_bucket_is_replayed_only_up_to_the_attack(as_of: da
     assert ("recoveryTarget" in spec) == has_target
 
 
+def test_a_state_of_the_bucket_that_may_not_reach_the_attack_has_a_fallback() -> None:
+    planned = plan("ransomware", orders(), VERSIONED, before=NOW - HOUR, as_of=NOW)
+    (details,) = [step.details for step in planned.steps if step.action is Action.RESTORE]
+    assert details["fallback"]["spec"]["source"]["store"]["asOf"] == "2026-03-01T13:59:59Z"
+
+
 def test_a_plan_that_stops_reports_that_clients_are_locked_out() -> None:
     planned = plan("ransomware", orders(), before=NOW - HOUR)
     assert not any("rejects" in line for line in after_stop(planned, 2, has_failed=False))

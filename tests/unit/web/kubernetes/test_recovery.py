@@ -26,7 +26,7 @@ def cluster(*inspected: tuple[int, int]) -> dict[str, Any]:
     windows = [{"since": day(since), "until": day(until)} for since, until in inspected]
     status = {
         "recoveryWindow": {**archive, "since": day(10), "until": day(20)},
-        "backup": {"bases": archive, "stores": [{"place": "s3://backups", "wal": {"windows": windows}}]},
+        "backup": {"bases": archive, "stores": [{"name": "offsite", **archive, "wal": {"windows": windows}}]},
     }
     return {"metadata": {"name": "orders", "namespace": "prod"}, "status": status}
 
@@ -45,7 +45,7 @@ def test_the_windows_end_where_the_last_primary_reported(inspected: Any, windows
 
 @pytest.mark.parametrize(
     ("reason", "checked", "is_stated"),
-    [("BaseBackupMissing", 20, False), ("BaseBackupMissing", 22, True), ("ArchiveUnreadable", 22, False)],
+    [("WalMissing", 20, False), ("WalMissing", 22, True), ("ArchiveUnreadable", 22, False)],
 )
 def test_after_a_fault_only_a_later_check_states_a_window(reason: str, checked: int, is_stated: bool) -> None:
     resource = cluster((3, 5))
@@ -53,3 +53,9 @@ def test_after_a_fault_only_a_later_check_states_a_window(reason: str, checked: 
     status |= {"recoveryWindow": None, "recoveryFault": {"reason": reason, "since": day(21)}}
     status["backup"]["stores"][0]["wal"]["checkedAt"] = day(checked)
     assert bool(recovery.recovery(resource, BACKUPS, [], [])["windows"]) == is_stated
+
+
+def test_no_window_is_stated_while_the_store_cannot_be_read() -> None:
+    resource = cluster((3, 5))
+    resource["status"]["conditions"] = [{"type": "BackupHealthy", "status": "False", "reason": "StoreInaccessible"}]
+    assert recovery.recovery(resource, BACKUPS, [], [])["windows"] == []

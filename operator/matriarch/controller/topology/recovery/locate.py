@@ -18,6 +18,7 @@ from matriarch.controller.jobs.template import image, job_template
 from matriarch.controller.restore.source import archive_elsewhere
 from matriarch.controller.topology.backups import child_name
 from matriarch.decide.backup.plan import START_TIMEOUT
+from matriarch.decide.backup.store_access import cluster_folder
 from matriarch.decide.jobs import check_dependencies
 from matriarch.decide.objects import child_metadata
 from matriarch.decide.restore.facts import SOURCE_CLUSTER
@@ -45,7 +46,7 @@ class ParentStore:
     def source(self, located: str) -> Object:
         """Return the `source` of a member's Restore, for an entry of `Located.sources`."""
         member, system, backup = located.split()
-        folder = store.folder(self.namespace, member_cluster(self.parent, member), system)
+        folder = cluster_folder(self.namespace, member_cluster(self.parent, member), system)
         return store.restore_source(replace(self.place, folder=folder), "physical", backup)
 
 

@@ -8,7 +8,8 @@ import pytest
 
 from matriarch.backup.postgresql.wal_archive import continuity
 from matriarch.backup.postgresql.wal_archive.continuity import ArchiveScan
-from matriarch.decide.backup.recoverable import ContinuousWal, next_gap, next_window, recovery_windows
+from matriarch.decide.backup.recoverable import ContinuousWal, next_gap, next_window
+from matriarch.decide.backup.recovery_point import recovery_windows
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import parse_history
 from tests.unit.support.archive_world import MemoryStore, parse_wal_name
