@@ -5,11 +5,18 @@ Call these where that output arrives, and pass the result on as a field. They ar
 
 from __future__ import annotations
 
+import re
+
 from matriarch.common.errors import Blame
 
-# How PostgreSQL and its tools report a lack of resources, an interruption or a lost connection.
+# A short write has no error number. The last message is that of `images/postgres/matriarch_space.c`.
+_FULL_DISK = re.compile(
+    r"no space left on device|disk quota exceeded|wrote only \d+ of \d+ bytes|the volume has too little free space",
+    re.IGNORECASE,
+)
+# How PostgreSQL and its tools report another lack of resources, an interruption or a lost connection.
 _TRANSIENT = (
-    *("no space left on device", "disk quota exceeded", "out of memory", "out of shared memory", "cannot allocate"),
+    *("out of memory", "out of shared memory", "cannot allocate"),
     *("too many open files", "input/output error", "canceling statement", "deadlock detected", "too many clients"),
     *("connection to server", "server closed the connection", "terminating connection", "no connection to the server"),
 )
@@ -26,8 +33,12 @@ _DAMAGED_DATA = (
 )
 
 
+def shows_full_disk(output: str) -> bool:
+    return _FULL_DISK.search(output) is not None
+
+
 def is_transient(output: str) -> bool:
-    return any(text in output.lower() for text in _TRANSIENT)
+    return shows_full_disk(output) or any(text in output.lower() for text in _TRANSIENT)
 
 
 def blame_for(output: str) -> Blame | None:

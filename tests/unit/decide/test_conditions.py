@@ -13,7 +13,7 @@ from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.status import OWN_CONDITIONS
 from matriarch.decide.cluster.assessment import LOST_AFTER, STALLED_AFTER, assess
 from matriarch.decide.cluster.conditions import cluster_conditions
-from matriarch.decide.cluster.facts import ClusterSnapshot, Pod, ReplicaFault, SavedState
+from matriarch.decide.cluster.facts import Archive, ClusterSnapshot, Pod, ReplicaFault, SavedState
 from matriarch.decide.cluster.volume_growth import size_text, with_rejected_expansion
 from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.ha.lease import Loss
@@ -294,6 +294,14 @@ def test_full_volume_is_still_reported_while_postgres_restarts() -> None:
         facts = _with_agent_status(cluster, "orders-1", writes_stopped=True, role="none", ready=False, gate_open=False)
         assert not facts.serving
         assert assess(facts, cluster.memory, None, cluster.now).reason == "VolumeFull"
+
+
+def test_volume_that_is_full_of_unarchived_wal_points_to_the_archive() -> None:
+    cluster = ready(3)
+    facts = _with_agent_status(cluster, "orders-1", writes_stopped=True, archive=Archive(pending=17, error="timed out"))
+    verdict = assess(facts, cluster.memory, None, cluster.now)
+    assert verdict.reason == "VolumeFull"
+    assert "ArchivingWal" in verdict.message
 
 
 def test_full_volume_is_stalled_until_its_size_is_raised() -> None:

@@ -64,6 +64,19 @@ def test_rewording_an_error_changes_no_verdict(store, wording, output, is_bad):
     assert Result.from_json(failure(SPEC, error).to_json()).shows_bad_backup() == is_bad
 
 
+@pytest.mark.parametrize(
+    "output",
+    [
+        'ERROR:  could not extend file "base/5/16384": wrote only 4096 of 8192 bytes at block 7',
+        'PANIC:  could not write to file "pg_wal/xlogtemp.7": No space left on device',
+        "ERROR:  the volume has too little free space for this statement",
+    ],
+)
+def test_full_target_is_no_damage(output):
+    error = load_error("psql", output)
+    assert (type(error), error.reason) == (Refused, Reason.NO_ROOM)
+
+
 def test_only_a_check_of_the_same_depth_clears_a_failure(store):
     backup = add_backup(store, 0)
     fail_check(store, backup, Depth.DRILL)

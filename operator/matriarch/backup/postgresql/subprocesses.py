@@ -175,7 +175,7 @@ class Subprocess:
     def error_message(self) -> str:
         """Return the tool's error message: the first error lines on stderr, or else the last line."""
         lines = list(self._lines)
-        errors = [line for line in lines if re.search(r"\b(error|fatal|ERROR|FATAL)\b", line)]
+        errors = [line for line in lines if re.search(r"\b(error|fatal|ERROR|FATAL|PANIC)\b", line)]
         return " ".join(errors[:3] or lines[-1:])[:_MAX_ERROR_LENGTH] or "no output"
 
     def _wait(self, fd: int, check_abort: Callable[[], None], event: int, *, limit: float | None) -> None:

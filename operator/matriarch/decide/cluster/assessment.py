@@ -144,6 +144,14 @@ def writes_stopped(facts: ClusterSnapshot) -> Verdict | None:
         detail = f" Its PVC reports: {claim.resizing}." if claim.resizing else ""
         return Verdict.working("VolumeGrowing", f"The volume of {holder.name} is full and is being expanded.{detail}")
     fix = how_to_add_space(shared_disk=holder.agent.shared_disk)
+    archive = holder.agent.archive
+    if archive is not None and archive.pending and archive.error:
+        message = (
+            f"The volume of {holder.name} is full{free_space_note(holder)}, so writes are stopped. "
+            f"{archive.pending} WAL files cannot be archived (see ArchivingWal), and are removed as soon as they are. "
+            f"{fix} if the store cannot be repaired soon. Avoid restarts meanwhile, because each one uses more space."
+        )
+        return Verdict.stalled("VolumeFull", message)
     if not facts.serving:
         message = f"The volume of {holder.name} is full, and PostgreSQL does not accept clients yet. {fix}."
         return Verdict.stalled("VolumeFull", message)

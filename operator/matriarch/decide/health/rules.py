@@ -188,6 +188,8 @@ _OTHER_STEPS: Mapping[str, str] = {
     "DamageFound": "Repair or restore the database, then run `matriarch maintain{name} --task integrity`.",
     "ExpansionFailed": "Raise the provider's quota or wait for its rate limit; see the PVC.",
     "ExpansionPending": "If this lasts, read the PVC's events. Some volumes grow only on a restart.",
+    "VolumeFull": "Grow the volume, or free space as the message describes.",
+    "VolumeGrowing": "If this lasts, read the PVC's events.",
     "TooFewReplicas": "Commits wait until enough synchronous replicas are back.",
     "LinkDown": "Bring the writer back, or read the conflict in the log of the link's target.",
     "HomeUnavailable": "Bring that writer back. If its data is gone for good, delete its DatabaseCluster and volumes.",

@@ -1,12 +1,13 @@
-"""The error of a restore is shown in statuses and Events, so it must not quote a row."""
+"""The error of a restore is shown in statuses and Events, so it must name the cause and quote no row."""
 
 from __future__ import annotations
 
 import pytest
 
-from matriarch.common.errors import Corrupt
+from matriarch.common.errors import Corrupt, Refused
 from tests.insights.health.cli import matriarch
-from tests.postgres.backup.bed import make_backup, restore_backup
+from tests.postgres.backup.bed import Postgres, make_backup, restore_backup
+from tests.support.small_disk import leave_free, small_disk
 
 FUNCTION = "CREATE OR REPLACE FUNCTION f(text) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN {}; END$$"
 
@@ -57,3 +58,21 @@ def test_the_warnings_of_a_restore_quote_no_value(target, tmp_path, user):
     matriarch("backup", "--url", target.url("shop", user), "--store", tmp_path, "--unencrypted")
     output = matriarch("restore", "--store", tmp_path, "--to", target.url("copy", user), "-o", "json")
     assert ("v (old)" in output, "swordfish" in output) == (True, False), output
+
+
+@pytest.mark.parametrize("form", ["plain", "directory"])
+@pytest.mark.parametrize("fillfactor", [10, 100], ids=["a table does not fit", "WAL does not fit"])
+def test_a_full_target_is_no_damage(target, store, short_folder, form, fillfactor):
+    target.sql("CREATE DATABASE shop")
+    rows = "SELECT repeat('x', 500) AS a FROM generate_series(1, 40000)"
+    target.sql(f"CREATE TABLE t WITH (fillfactor = {fillfactor}) AS {rows}", database="shop")
+    make_backup(store, target, servers=[target.server()], task={"form": form})
+    with small_disk(short_folder / "small", 200) as disk:
+        full = Postgres(disk / "full").create()
+        try:
+            leave_free(disk, 28)
+            with pytest.raises(Refused) as error:
+                restore_backup(store, full)
+        finally:
+            full.stop()
+    assert error.value.reason == "NoRoom"

@@ -42,7 +42,7 @@ from matriarch.common.scratch import require_scratch, watching_reserve
 from matriarch.common.scratch_folder import ScratchFolder, remove_abandoned
 from matriarch.postgres.config.preload import PRELOAD_VARIABLE, libraries
 from matriarch.postgres.controldata import ControlData, parse_controldata
-from matriarch.postgres.failure_causes import blame_for
+from matriarch.postgres.failure_causes import blame_for, shows_full_disk
 from matriarch.postgres.restore_marker import failed_on_unlogged_file, origin_limits
 from matriarch.postgres.session_settings import supported
 from matriarch.repository.manifest import OpenedManifest
@@ -59,7 +59,7 @@ _LOG_LINES = 200
 
 
 class ServerExitedError(Corrupt):
-    """The server has ended with an error."""
+    """The server has ended with an error. A full disk raises Refused (NoRoom) instead."""
 
 
 @dataclass(slots=True)
@@ -273,10 +273,12 @@ class TemporaryServer:
                 if self.forwards_log:
                     log.info("postgres: %s", line)
 
-    def _exit_error(self, action: str) -> ServerExitedError:
+    def _exit_error(self, action: str) -> ServerExitedError | Refused:
         self.stop()
         cause = self.error_message()
         message = f"PostgreSQL failed to {action}: {cause}"
+        if shows_full_disk(cause):
+            return Refused(f"{message}. Its disk is full, so choose a larger scratch space.", reason=Reason.NO_ROOM)
         return ServerExitedError(message, reason=Reason.RESTORE_FAILED, blame=blame_for(cause))
 
 

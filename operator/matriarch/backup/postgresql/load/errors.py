@@ -13,7 +13,7 @@ from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import NO_EVIDENCE
 from matriarch.postgres.config.locale import sorts_by_code_point
-from matriarch.postgres.failure_causes import blame_for
+from matriarch.postgres.failure_causes import blame_for, shows_full_disk
 from matriarch.postgres.providers import LeftOut
 from matriarch.repository.manifest_body import Database
 
@@ -85,8 +85,18 @@ def skip_warning(line: str) -> str:
     return f"{refresh[1]} ({without_row_values(refresh[2])})" if refresh else line
 
 
+def full_target_error(operation: str) -> Refused:
+    return Refused(
+        f"{operation}: the target's disk is full. A restore needs free space for the backup's data and its WAL, in "
+        "addition to the current data. Free some space or enlarge the disk, and restore again.",
+        reason=Reason.NO_ROOM,
+    )
+
+
 def load_error(operation: str, text: str) -> Refused | Corrupt:
     """Return the error for a statement that the target rejected with the message `text`."""
+    if shows_full_disk(text):
+        return full_target_error(operation)
     for pattern, advice in _LACKS.items():
         if re.search(pattern, text):
             missing = re.search(r'extension "(.*)" is not available', text)

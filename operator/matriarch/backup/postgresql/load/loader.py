@@ -34,6 +34,7 @@ from matriarch.common.errors import Corrupt, Unavailable
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
+from matriarch.postgres.failure_causes import shows_full_disk
 from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.role_settings import assignment
 from matriarch.postgres.session_settings import TEXT_INPUT, set_sql
@@ -313,7 +314,7 @@ async def _feed(
         raise Unavailable(f"psql was killed by signal {-code}.", reason=Reason.TARGET_UNAVAILABLE)
     if code != 0:
         text = child.error_message
-        if code == _CONNECTION_LOST:
+        if code == _CONNECTION_LOST and not shows_full_disk(text):  # A server that cannot write WAL crashes.
             raise Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
         raise load_error(f"psql could not load into {database}", text)
 

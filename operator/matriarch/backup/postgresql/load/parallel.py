@@ -23,6 +23,7 @@ from matriarch.common.architecture import PrivateFile, private_file
 from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.reasons import Reason
+from matriarch.postgres.failure_causes import shows_full_disk
 from matriarch.repository.manifest import OpenedManifest
 from matriarch.repository.manifest_body import Part
 from matriarch.sql.application import adopt_sql
@@ -183,6 +184,6 @@ class ParallelLoad:
 
 
 def _translate_error(text: str, database: str) -> Corrupt | Refused | Unavailable:
-    if _CONNECTION_LOST.search(text):
+    if _CONNECTION_LOST.search(text) and not shows_full_disk(text):  # A server that cannot write WAL crashes.
         return Unavailable(f"The connection to the target was lost: {text}", reason=Reason.TARGET_UNAVAILABLE)
     return load_error(f"pg_restore failed on {database}", text)

@@ -31,7 +31,7 @@ from matriarch.backup.postgresql.load import (
     unsaved_objects,
 )
 from matriarch.backup.postgresql.load.compare import measure
-from matriarch.backup.postgresql.load.errors import blaming_locale, difference_error, load_error
+from matriarch.backup.postgresql.load.errors import blaming_locale, difference_error, full_target_error, load_error
 from matriarch.backup.postgresql.load.extension_rows import MovedRows
 from matriarch.backup.postgresql.load.left_out import exclude
 from matriarch.backup.postgresql.load.loader import check_object, load
@@ -211,11 +211,14 @@ async def _restore_databases(
 
 # SQLSTATE classes of transient errors: connection, resources, operator intervention, system, and locks.
 _TRANSIENT_CLASSES = ("08", "53", "57", "58", "55")
+_DISK_FULL = "53100"
 
 
 def _explain(error: Exception) -> MatriarchError:
     text = safe_error_text(error)
     state = getattr(error, "sqlstate", None)
+    if state == _DISK_FULL:
+        return full_target_error("A step of the restore failed")
     if state is None or state[:2] in _TRANSIENT_CLASSES:
         return Unavailable(f"The target failed during the restore: {text}", reason=Reason.TARGET_UNAVAILABLE)
     return load_error("The target rejected a step of the restore", text)

@@ -18,7 +18,13 @@ from asyncpg.transaction import Transaction
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.dump.copy_reader import await_with_check
 from matriarch.backup.postgresql.load import naming, target
-from matriarch.backup.postgresql.load.errors import LACKS_LOCALE, difference_error, load_error, without_row_values
+from matriarch.backup.postgresql.load.errors import (
+    LACKS_LOCALE,
+    difference_error,
+    full_target_error,
+    load_error,
+    without_row_values,
+)
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, reorder
 from matriarch.backup.postgresql.load.loader import Splitter, check_object, read_text
 from matriarch.backup.postgresql.load.locales import TargetLocales
@@ -149,6 +155,8 @@ async def _commit(transaction: Transaction) -> None:
 
 
 def _explain(error: Exception) -> MatriarchError:
+    if isinstance(error, asyncpg.DiskFullError):
+        return full_target_error("The restore failed and changed nothing")
     error_class = getattr(error, "sqlstate", _CONNECTION_EXCEPTION)[:2]
     cause = safe_error_text(error)
     is_transient = error_class in _TRANSIENT_CLASSES

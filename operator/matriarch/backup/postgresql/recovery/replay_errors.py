@@ -9,9 +9,8 @@ from matriarch.backup.postgresql.wal_archive.fetcher import FetchResult
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
-from matriarch.postgres.failure_causes import blame_for, is_transient
+from matriarch.postgres.failure_causes import blame_for, is_transient, shows_full_disk
 
-_DISK_FULL = ("No space left on device", "Disk quota exceeded")
 _TARGET_NOT_REACHED = "recovery ended before configured recovery target was reached"
 _WITHIN_BACKUP = "requested recovery stop point is before consistent recovery point"
 _FETCH_FAILED = "could not restore file"
@@ -25,7 +24,7 @@ def ran_out_of_wal(log_lines: Sequence[str]) -> bool:
 def replay_error(log_lines: Sequence[str], failures: Sequence[FetchResult]) -> MatriarchError:
     """Return Unavailable if a retry may help, Corrupt if the WAL or the backup is at fault, and otherwise Refused."""
     log = "\n".join(log_lines)
-    if any(text in log for text in _DISK_FULL):
+    if shows_full_disk(log):
         return _disk_full()
     if failures:  # PostgreSQL knows only that restore_command failed.
         return _fetch_error(failures[-1])

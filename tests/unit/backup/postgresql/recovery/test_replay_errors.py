@@ -19,6 +19,7 @@ STARTING = "LOG:  restartpoint starting: wal"
         ("FATAL:  requested recovery stop point is before consistent recovery point", Refused, "TargetNotReached"),
         ('FATAL:  could not extend file "base/5/16384": No space left on device', Refused, "NoRoom"),
         ('PANIC:  could not write to file "pg_wal/xlogtemp.7": Disk quota exceeded', Refused, "NoRoom"),
+        ('FATAL:  could not extend file "base/5/1": wrote only 4096 of 8192 bytes at block 7', Refused, "NoRoom"),
         ("FATAL:  out of memory", Unavailable, "TargetUnavailable"),
         ("LOG:  startup process (PID 7) was terminated by signal 9: Killed", Unavailable, "TargetUnavailable"),
         (FETCH_FAILED, Unavailable, "TargetUnavailable"),
