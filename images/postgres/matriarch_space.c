@@ -12,7 +12,9 @@
  */
 #include "postgres.h"
 
+#include <fcntl.h>
 #include <limits.h>
+#include <linux/magic.h>
 #include <sys/stat.h>
 #include <sys/vfs.h>
 #include <time.h>
@@ -38,6 +40,8 @@ PG_MODULE_MAGIC;
 #define MAX_INTERVAL 1000
 #define SMALL_WRITE MB			/* enough for a change of the catalogs */
 #define SMALL_SORT (16 * MB)
+#define XFS_EXTENT (8192 * MB)	/* XFS grants or refuses a request of up to this size as a whole */
+#define RECLAIM_ATTEMPTS 2		/* another backend may extend the file during the first, until its own timer fires */
 
 typedef enum
 {
@@ -73,6 +77,22 @@ static volatile int64 wal_at_start;
 static volatile int64 temporary_at_start;
 static volatile int64 written_at_last_check;
 
+/*
+ * XFS sets aside as much space again behind a growing file, and reports it as used. It takes that space back from
+ * synced files when a request does not fit. Safe in a signal handler.
+ */
+static void
+reclaim_preallocation(void)
+{
+	int			file = open(".", O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600);
+
+	if (file < 0)
+		return;
+	syncfs(file);
+	fallocate(file, 0, 0, XFS_EXTENT);
+	close(file);
+}
+
 /* Update the level if it has expired, and return the ms for which it is valid. Safe in a signal handler. */
 static int
 measure(void)
@@ -85,6 +105,8 @@ measure(void)
 	int64		ballast = 0;
 	int64		spare;
 	int64		minimum = 2 * (int64) wal_segment_size;
+	bool		had_enough = level == SPACE_ENOUGH;
+	bool		may_reclaim;
 
 	clock_gettime(CLOCK_MONOTONIC, &clock);
 	now = (int64) clock.tv_sec * 1000 + clock.tv_nsec / 1000000;
@@ -94,9 +116,17 @@ measure(void)
 	level_expires = now + MAX_INTERVAL;
 	if (statfs(".", &volume) != 0 || volume.f_blocks == 0)
 		return MAX_INTERVAL;
-	free_bytes = (int64) volume.f_bavail * volume.f_frsize;
 	if (stat(BALLAST, &file) == 0)	/* while the agent allocates it, it has blocks but no size yet */
 		ballast = Max(file.st_size, file.st_blocks * 512);
+	free_bytes = (int64) volume.f_bavail * volume.f_frsize;
+	/* Syncing is slow, so this happens only as space runs out, and not once the agent has stopped writes. */
+	may_reclaim = had_enough && !is_standby && !DefaultXactReadOnly && volume.f_type == XFS_SUPER_MAGIC;
+	for (int i = 0; may_reclaim && i < RECLAIM_ATTEMPTS && free_bytes + ballast < reserved_mb * MB; i++)
+	{
+		reclaim_preallocation();
+		if (statfs(".", &volume) == 0)
+			free_bytes = (int64) volume.f_bavail * volume.f_frsize;
+	}
 	spare = free_bytes + ballast - reserved_mb * MB;
 	if (spare < 0)
 	{

@@ -25,6 +25,7 @@ T = TypeVar("T")
 VOLUME = Path("/var/lib/matriarch")
 AGENT_RESERVE_BYTES = 1 << 20  # size of the small reserve in bytes
 MAX_ATTEMPTS = 3
+PREALLOCATION_SEARCH = 1.0  # seconds
 XFS_EXTENT_BYTES = 8 << 30  # XFS grants or refuses a request of up to this size as a whole
 
 
@@ -81,6 +82,23 @@ class Ballast:
             return
         with contextlib.suppress(OSError), tempfile.TemporaryFile(dir=self.ballast.parent) as file:
             os.posix_fallocate(file.fileno(), 0, XFS_EXTENT_BYTES)
+
+    def preallocated_bytes(self) -> int:
+        """Return the space that XFS has set aside behind tables and indexes, or as much as is found in a second."""
+        if not self._is_xfs:
+            return 0
+        deadline = time.monotonic() + PREALLOCATION_SEARCH
+        total = 0
+        # Unlike pathlib, os.walk skips directories that vanish.
+        for folder, _, names in os.walk(self.ballast.parent / "pgdata" / "base"):
+            for name in names:
+                if time.monotonic() > deadline:
+                    return total
+                with contextlib.suppress(FileNotFoundError):
+                    stat = Path(folder, name).stat()
+                    whole_megabytes = max(0, stat.st_blocks * 512 - stat.st_size) >> 20  # ignores partly used blocks
+                    total += whole_megabytes << 20
+        return total
 
     def allocate_agent_reserve(self) -> None:
         """Allocate the small reserve for the agent's own files, if there is enough free space."""

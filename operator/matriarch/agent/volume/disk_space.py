@@ -74,6 +74,12 @@ class DiskSpaceMonitor:
         if not instance.is_holder and rules.is_running_out(before, now):
             await self._make_space_for_replay(now, is_filling=now.used_bytes > before.used_bytes)
             now = await self._disk(self._measure, before)
+        preallocated = 0
+        if instance.is_holder and now.writes_stopped and not before.writes_stopped:
+            # Space that XFS has only set aside must not stop writes. The guard inside PostgreSQL reclaims it.
+            preallocated = await self._disk(self._reserve.preallocated_bytes)
+            reclaimed = await self._disk(self._measure, before, preallocated)
+            now = now if reclaimed.writes_stopped else reclaimed
 
         # Release the ballast in an emergency, and restore the reserves once there is space.
         ended = instance.server.postmaster() is None and any(
@@ -84,7 +90,7 @@ class DiskSpaceMonitor:
         if rules.should_release_ballast(now, ended=ended, leads=instance.is_holder):
             await self._release_ballast(now)
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
-        elif rules.should_recreate_ballast(now) and not is_under_load:
+        elif rules.should_recreate_ballast(now) and not is_under_load and not preallocated:
             with contextlib.suppress(OSError):
                 await self._disk(self._reserve.make, now.desired_ballast, timeout=120.0)
             now = rules.update_space(now, *await self._disk(self._reserve.measure))
@@ -144,10 +150,11 @@ class DiskSpaceMonitor:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
 
-    def _measure(self, before: Space) -> Space:
+    def _measure(self, before: Space, reclaimable_bytes: int = 0) -> Space:
         config = self._instance.config
         claim = config.volume_bytes.get(self._instance.env.instance, 0) if config is not None else 0
-        now = rules.update_space(before, *self._reserve.measure())
+        total, free, ballast = self._reserve.measure()
+        now = rules.update_space(before, total, free + reclaimable_bytes, ballast)
         if claim and self._reserve.meter.is_directory(now.total_bytes, claim):
             return replace(now, claim_bytes=claim, directory_bytes=self._reserve.meter.directory_bytes())
         return replace(now, claim_bytes=0, directory_bytes=None)

@@ -28,6 +28,7 @@ async def test_event_is_recorded_once(free_mb: int) -> None:
     reserve: Any = SimpleNamespace(
         measure=lambda: (236 * MB, disk.free * MB, disk.ballast * MB),
         release=release,
+        preallocated_bytes=lambda: 0,
         allocate_agent_reserve=lambda: None,
     )
     instance: Any = FakeInstance(

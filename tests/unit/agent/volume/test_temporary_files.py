@@ -59,6 +59,7 @@ class Primary:
         reserve: Any = SimpleNamespace(
             measure=lambda: (100 * GB, self.free * GB, 0),
             make=lambda _: None,
+            preallocated_bytes=lambda: 0,
             allocate_agent_reserve=lambda: None,
             reclaim_preallocation=self._reclaim_preallocation,
         )
@@ -95,6 +96,13 @@ async def test_preallocated_space_causes_no_switchover(primary: Primary) -> None
     assert not primary.volume._instance.volume.space.writes_stopped
 
 
+async def test_space_that_xfs_has_set_aside_never_stops_writes(primary: Primary) -> None:
+    primary.volume._reserve.preallocated_bytes = lambda: 30 * GB
+    assert not await primary.switched_over()
+    assert not primary.volume._instance.volume.space.writes_stopped
+    assert primary.checkpoint.await_count == 0
+
+
 async def test_volume_that_is_too_slow_to_free_space_does_not_prevent_the_switchover(primary: Primary) -> None:
     primary.volume._reserve.reclaim_preallocation = Mock(side_effect=Unavailable("the volume did not respond"))
     assert await primary.switched_over()
@@ -121,6 +129,6 @@ async def test_lasting_temporary_files_cause_delayed_switchover(primary: Primary
 
 async def test_files_deleted_during_poll_count_as_free_space(primary: Primary, monkeypatch: pytest.MonkeyPatch) -> None:
     """The files disappear after the volume is measured and before they are counted."""
-    measurements = iter([1, 41])
+    measurements = iter([1, 1, 41])
     monkeypatch.setattr(primary.volume._reserve, "measure", lambda: (100 * GB, next(measurements) * GB, 0))
     assert not await primary.switched_over()
