@@ -102,6 +102,7 @@ class Loop:
             return 0.02
         if not instance.is_holder:
             self.holder.won = None
+        self._clear_reports_of_former_role()
         if instance.server_role != "stopped" and instance.server.postmaster() is None:
             await demotion.handle_postgres_exit(instance, None)
             return 0.0
@@ -141,6 +142,18 @@ class Loop:
             "follow-source": self._source.step,
         }
         return await actions[step.kind]()
+
+    def _clear_reports_of_former_role(self) -> None:
+        """Withdraw the problems that only the steps of another role would withdraw.
+
+        This runs between steps, because a step can still fail and report that after its role has ended.
+        """
+        instance = self._instance
+        if not instance.is_upstream:
+            instance.primary.failed_duties.clear()
+        if instance.is_holder:
+            instance.standby.diagnosis = None
+            instance.standby.stalled_since = None
 
     async def _facts(self) -> role.RoleFacts:
         instance = self._instance

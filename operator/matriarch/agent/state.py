@@ -127,6 +127,7 @@ class PrimaryState:
     relayed_lsns: dict[str, int] = field(default_factory=dict)  # cascading replica → its LSN
     stuck_reason: str = ""  # why commits fail, if a failover would not help or is impossible
     slow_cause: Wait | None = None  # what recent commits and logins waited for, if they were slow
+    failed_duties: dict[str, str] = field(default_factory=dict)  # duty → its error, also on a designated primary
     sync_commit_warnings: tuple[str, ...] = ()  # status warnings about commits that do not wait for replicas
     bootstrap_warnings: tuple[str, ...] = ()  # status warnings about objects that were possibly created by mistake
     xid_age_warnings: tuple[str, ...] = ()  # status warnings about databases that need a vacuum or a reindex
@@ -164,7 +165,7 @@ class StatusReport:
 
     state: str = "starting"  # as reported in InstanceStatus
     reason: str = ""
-    warnings: dict[str, str] = field(default_factory=dict)  # duty → its current problem
+    warnings: dict[str, str] = field(default_factory=dict)  # duty → its current problem, in any role
     site: dict[str, Any] = field(default_factory=dict)  # source and promotion status of a replica cluster
     failing_logins: str = ""  # why logins keep failing (`decide/instance/failing_logins.py`)
     checksum_failed: bool = False  # PostgreSQL's statistics count a page with a wrong checksum

@@ -183,7 +183,7 @@ def _role_fields(instance: Instance, server: ServerStatus | None, senders: Seque
 
 
 async def _warnings(instance: Instance, role: str) -> list[str]:
-    warnings = list(instance.report.warnings.values())
+    warnings = [*instance.report.warnings.values(), *instance.primary.failed_duties.values()]
     if role == "replica":
         warnings += await _slot_warnings(instance)
     if role == "primary":

@@ -363,7 +363,7 @@ async def test_a_site_drops_the_warnings_of_its_former_role(sites: tuple[Site, S
         return label
 
     def warns(site: Site) -> bool:
-        return "the API server is slow" in site.instance.report.warnings.values()
+        return "the API server is slow" in site.instance.primary.failed_duties.values()
 
     monkeypatch.setattr(cascade, "ROUTES_INTERVAL", 0)
     monkeypatch.setattr(home.instance.routing, "label", failing_label(as_primary=True))

@@ -180,6 +180,7 @@ class Leadership:
             and self.instance.gate.state == "open"
             and self.bootstrapped
             and not self.instance.report.warnings
+            and not self.instance.primary.failed_duties
             and self.voters.streaming.issuperset(lease.voters)
         )
 
@@ -187,19 +188,19 @@ class Leadership:
         try:
             await work
         except (MatriarchError, OSError) as e:
-            if self.instance.report.warnings.get(duty) != str(e):
+            if self.instance.primary.failed_duties.get(duty) != str(e):
                 log.warning("%s: %s", duty, e)
-            self.instance.report.warnings[duty] = str(e)
+            self.instance.primary.failed_duties[duty] = str(e)
         else:
-            self.instance.report.warnings.pop(duty, None)
+            self.instance.primary.failed_duties.pop(duty, None)
 
     async def _senders(self) -> list[WalSender] | None:
         try:
             senders = await self.instance.server.queries.replication(timeout=QUERY_TIMEOUT)
         except Unavailable as e:
-            self.instance.report.warnings["replication"] = str(e)
+            self.instance.primary.failed_duties["replication"] = str(e)
             return None
-        self.instance.report.warnings.pop("replication", None)
+        self.instance.primary.failed_duties.pop("replication", None)
         return senders
 
     # --- after a promotion ------------------------------------------------------------------------------------

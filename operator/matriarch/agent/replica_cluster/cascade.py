@@ -51,9 +51,9 @@ class Cascade:
             readers = [i for i in config.instances if i == own or i in streaming]
             await self._route(lease, readers)
             await maintain_site_slots(instance, {}, instance.report.site)
-            instance.report.warnings.pop("replicas", None)
+            instance.primary.failed_duties.pop("replicas", None)
         except MatriarchError as e:
-            instance.report.warnings["replicas"] = str(e)
+            instance.primary.failed_duties["replicas"] = str(e)
 
     async def _route(self, lease: LeaseState, readers: list[str]) -> None:
         """Update the Services. `-rw` is empty, so a writing client fails when it connects, not at its first write."""

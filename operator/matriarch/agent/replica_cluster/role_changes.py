@@ -124,7 +124,6 @@ async def promote_if_requested(instance: Instance, status: ServerStatus, archive
             raise Unavailable(str(e)) from e
         await persist_promise(instance, epoch)  # this member must not vote for an epoch below the one that it holds
     instance.report.site.clear()
-    instance.report.warnings.pop("replicas", None)  # Only a designated primary would withdraw it.
     log.warning("promoted this cluster at epoch %d: %s", epoch, decision.why)
     return True
 
@@ -343,7 +342,6 @@ class Demotion:
         instance.server_role = "stopped"
         instance.postgres.status = None
         instance.standby.following = None
-        instance.report.warnings.clear()  # A primary's duties no longer run, so they would never withdraw theirs.
         control = await instance.server.datadir.control_data()
         lease = instance.lease
         if control is None or control.state != "shut down" or lease is None:

@@ -84,7 +84,6 @@ class ReplicaRepair:
         now = boottime()
         if instance.is_holder or instance.terminating or instance.postgres.stopping:
             self._planned_clone = None
-            instance.standby.stalled_since = None
             return None
         if instance.config is not self._config:  # earlier crashes do not predict a start with different settings
             self._config = instance.config

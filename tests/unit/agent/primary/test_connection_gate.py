@@ -271,7 +271,7 @@ async def test_failing_bootstrap_runs_after_gate_opens_and_backs_off(
     for _ in range(60):
         now += SECOND // 5
         await leadership.tick()
-        assert not attempts or world.primary.report.warnings["bootstrap"] == "permission denied"
+        assert not attempts or world.primary.primary.failed_duties["bootstrap"] == "permission denied"
     assert 2 <= len(attempts) <= 3
 
 

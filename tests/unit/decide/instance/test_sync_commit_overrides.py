@@ -53,4 +53,4 @@ async def test_primary_warns_only_in_quorum_mode_and_keeps_its_poll_interval() -
         await stage.begin()
         await stage.leadership._check_sync_commit_overrides()
         assert len(stage.instance.primary.sync_commit_warnings) == expected_count
-        assert stage.instance.report.warnings == {}, "a warning here would permanently double the poll rate"
+        assert stage.instance.primary.failed_duties == {}, "a warning here would permanently double the poll rate"
