@@ -43,6 +43,7 @@ from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.supervisor.client import ProcessExit, SupervisorClient, TerminationRequested
 from matriarch.agent.ticks import TICK_INTERVAL, sleep_aligned
 from matriarch.agent.tls import Tls
+from matriarch.agent.volume.archived_wal import ArchivedWalCleanup
 from matriarch.agent.volume.archiving import ArchiverProcess
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
@@ -122,6 +123,7 @@ class Agent:
             "source archive": self.loop.source_archive.run,
             "archive": archiving.run,
             "disk space": DiskSpaceMonitor(instance, Ballast(), EventReporter(instance)).run,
+            "archived WAL cleanup": ArchivedWalCleanup(instance).run,
             "replaced data": ReplacedData(instance).run,
             "old timeline cleanup": OldTimelineCleanup(instance).run,
             "WAL summarizer": Summarizer(instance).run,

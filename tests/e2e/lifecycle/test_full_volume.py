@@ -11,8 +11,9 @@ import pytest
 
 from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, s3_store
+from dev.servers import s3
 from tests.e2e.bootstrap.lost_namespace import core_object
-from tests.e2e.inside import VOLUME, PodShell, condition_of, event_messages, wait_condition
+from tests.e2e.inside import VOLUME, PodShell, condition_of, event_messages, wait_archived, wait_condition
 
 MB = 1 << 20
 DATABASE_ERRORS = (OSError, TimeoutError, asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError)
@@ -201,3 +202,84 @@ def test_autovacuum_after_a_refused_insert_leaves_space_for_reads_and_drop(kubec
     cluster.wait_ready(timeout=120)
     database.execute("INSERT INTO kept VALUES (0)")
     assert [shell.sql("SELECT pg_postmaster_start_time()") for shell in instances] == started
+
+
+@pytest.fixture
+def store(nodes, tmp_path):
+    """A store that the test may stop."""
+    server = s3.ensure(tmp_path, address=nodes.cluster.machine)
+    server.make_bucket("outage")
+    yield server
+    server.stop()
+
+
+def _fill_with_wal(cluster: Cluster) -> None:
+    database = cluster.database()
+    for _ in range(100):
+        try:
+            database.execute("TRUNCATE churn; INSERT INTO churn SELECT repeat('x', 1000) FROM generate_series(1, 8000)")
+        except (asyncpg.DiskFullError, asyncpg.ReadOnlySQLTransactionError):
+            return
+    raise AssertionError("the volume never filled up")
+
+
+def _delete_primary(cluster: Cluster) -> None:
+    """Delete the Pod of the Lease's holder as a node drain does, and wait for another holder."""
+    former = cluster.primary
+    epoch = cluster.epoch()
+    cluster.kubectl.run("delete", "pod", former, "-n", cluster.namespace, timeout=120)
+    wait("an election", lambda: cluster.epoch() > epoch or None, timeout=90, show=cluster.describe)
+    time.sleep(15)
+
+
+@pytest.mark.timeout(700)
+def test_writes_resume_when_the_archive_has_caught_up_after_changes_of_primary(kubectl, namespace, store):
+    access = {"ACCESS_KEY_ID": store.access_key, "SECRET_ACCESS_KEY": store.secret_key}
+    kubectl.apply(core_object("Secret", "s3", stringData=access), namespace=namespace)
+    backup = {"stores": [s3_store("offsite", "outage", store.endpoint, "s3")], "walArchive": {"store": "offsite"}}
+    cluster = Cluster(kubectl, namespace, "outage")
+    cluster.apply(size="600Mi", backup=backup, parameters={"checkpoint_timeout": "30min"})
+    cluster.wait_ready(timeout=240)
+    database = cluster.database()
+    database.execute("CREATE TABLE churn (body text); CREATE TABLE kept AS SELECT 1 AS id")
+    wait_archived(cluster)
+    shells = [PodShell(cluster, name) for name in cluster.instances()]
+
+    store.stop()
+    _fill_with_wal(cluster)
+    wait_condition(cluster, "Ready", "VolumeFull")
+    marks = PodShell(cluster, cluster.primary).run("ls", f"{VOLUME}/pgdata/pg_wal/archive_status").split()
+    backlog = [mark.removesuffix(".ready") for mark in marks if mark.endswith(".ready")]
+    assert len(backlog) > 10
+    for _ in range(3):
+        _delete_primary(cluster)
+
+    def has_backlog() -> bool | None:
+        keys = " ".join(item["Key"] for item in store.client().list_objects_v2(Bucket="outage")["Contents"])
+        return all(segment in keys for segment in backlog) or None
+
+    def writes() -> bool | None:
+        try:
+            database.execute("INSERT INTO kept VALUES (2)", timeout=2)
+        except DATABASE_ERRORS:
+            return None
+        return True
+
+    store.start()
+    wait("the archive to catch up", has_backlog, timeout=120, show=cluster.describe)
+    caught_up = time.monotonic()
+    wait("a write", writes, timeout=90, show=cluster.describe)
+    delay = time.monotonic() - caught_up
+    print(f"writes resumed {delay:.1f} s after the archive had caught up")
+    assert delay < 15
+
+    cluster.wait_ready(timeout=120)
+    wait("free space on every instance", lambda: min(shell.free() for shell in shells) > 150 * MB or None, timeout=30)
+    assert database.value("SELECT count(*) FROM kept WHERE id = 1") == 1
+    wait(
+        "the end of every report",
+        lambda: condition_of(cluster, "InstanceWarnings").get("status") != "True" or None,
+        timeout=30,
+        show=cluster.describe,
+    )
+    assert condition_of(cluster, "ReplicasHealthy")["status"] == "True"

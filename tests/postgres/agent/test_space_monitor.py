@@ -3,12 +3,17 @@
 import asyncio
 import os
 import subprocess
+import time
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
+import asyncpg
 import pytest
 
+from matriarch.agent.state import VolumeState
+from matriarch.agent.volume.archived_wal import ArchivedWalCleanup
 from matriarch.agent.volume.ballast import Ballast
 from matriarch.agent.volume.disk_space import DiskSpaceMonitor
 from matriarch.decide.instance.disk_space import MB, Space
@@ -35,17 +40,20 @@ async def ballast(box):
 
 
 @pytest.fixture
-def xfs_volume(tmp_path):
+def xfs_volume(box, tmp_path):
+    """The volume of orders-2."""
     image = tmp_path / "image"
     image.touch()
     os.truncate(image, 1024 * MB)
-    volume = tmp_path / "volume"
-    volume.mkdir()
+    volume = box.root / "orders-2" / "v"
+    volume.mkdir(parents=True)
     subprocess.run(["mkfs.xfs", "-q", image], check=True)
     subprocess.run(["mount", "-o", "loop", image, volume], check=True)
     try:
         yield volume
     finally:
+        for member in box.members:
+            member.kill()
         subprocess.run(["umount", "--lazy", volume], check=True)
         image.unlink()
 
@@ -68,7 +76,7 @@ async def running_monitor(member, ballast, role):
     await monitor.poll()
     task = asyncio.create_task(monitor.run())
     try:
-        yield
+        yield instance
     finally:
         task.cancel()
         await asyncio.wait({task})
@@ -139,3 +147,57 @@ async def test_autovacuum_of_a_rolled_back_load_leaves_space_for_queries(box, ba
         assert await primary.value(SORT.format(rows=8000)) == 8000
         assert ballast.measure()[1] > 32 * MB
         await primary.sql("DROP TABLE big")
+
+
+async def test_load_that_fits_on_xfs_is_not_refused_and_stops_no_other_writer(box, xfs_volume):
+    """XFS doubles a file's space at each power of two. At 256 MiB, that just fits."""
+    ballast = Ballast(xfs_volume)
+    primary = await box.primary(
+        2, preload=(SYNC_WAIT, SPACE_GUARD), parameters={"autovacuum": "off"}, reserved_bytes=SPACE.reserved_bytes
+    )
+    await primary.sql("CREATE UNLOGGED TABLE big (x text STORAGE PLAIN)")
+    await primary.sql("CREATE TABLE other (id int)")
+    async with running_monitor(primary, ballast, "primary") as instance:
+        await primary.sql(INSERT.format(rows=60_000))  # 234 MiB
+        fill_volume(primary, leave=270 * MB)
+        load = asyncio.create_task(primary.sql(INSERT.format(rows=25_000)))
+        session = await primary.connect()
+        while not load.done():
+            await session.execute("INSERT INTO other VALUES (1)")
+            assert not instance.volume.space.writes_stopped
+        await session.close()
+        await load
+        with pytest.raises(asyncpg.DiskFullError):
+            await primary.sql(INSERT.format(rows=60_000))
+
+
+@pytest.mark.parametrize("role", ["primary", "standby"])
+async def test_archived_wal_is_freed_without_waiting_for_a_checkpoint(box, ballast, role):
+    """The image's archive_command fails without an archiver. The standby has lost its stream, as a full one does."""
+    parameters = {"wal_keep_size": "0", "max_wal_size": "2GB", "min_wal_size": "1GB", "checkpoint_timeout": "1h"}
+    if role == "primary":
+        member = primary = await box.primary(2, parameters=parameters, archive="on")
+    else:
+        primary = await box.primary()
+        member = await box.standby(2, primary, parameters=parameters, archive="on")
+    for number in range(8):
+        await primary.sql(f"CREATE TABLE t{number} ()")
+        await primary.sql("SELECT pg_switch_wal()")
+    if role == "standby":
+        await primary.sql("CHECKPOINT")
+        await wait_replayed(primary, member)
+        await member.sql("CHECKPOINT")
+        await member.server.following.cut_stream()
+    fill_volume(member, leave=24 * MB)
+    await member.server.lifecycle.configure(replace(member.settings, read_only=True))
+    volume = VolumeState(space=replace(SPACE, state="full", writes_stopped=True), archive={"stored": 0})
+    cleanup = ArchivedWalCleanup(FakeInstance(server=member.server, server_role=role, volume=volume))
+
+    async def has_space():
+        await cleanup.poll(time.monotonic())
+        return ballast.measure()[1] > 100 * MB
+
+    assert not await has_space(), "WAL that is not archived stays"
+    for mark in (member.paths.pgdata / "pg_wal" / "archive_status").glob("*.ready"):
+        mark.rename(mark.with_suffix(".done"))
+    await eventually(has_space, "the archived WAL is removed", within=15)

@@ -215,16 +215,20 @@ def count_segment_copies(pg_wal: Path) -> int:
     return len(numbers) - len(set(numbers))
 
 
+def archived_segments(pg_wal: Path, before: int) -> list[str]:
+    """Return the segments that PostgreSQL has marked as archived, and that end at or before the LSN `before`."""
+    names = [mark.name.removesuffix(".done") for mark in (pg_wal / "archive_status").glob("*.done")]
+    segments = [name for name in names if len(name) == _SEGMENT_NAME_LENGTH]
+    return [name for name in segments if segment_start(name) + SEGMENT_SIZE <= before]
+
+
 def remove_archived(pg_wal: Path, before: int) -> int:
     """Remove the archived segments that end at or before the LSN `before`, and return their number."""
-    removed = 0
-    for mark in (pg_wal / "archive_status").glob("*.done"):
-        name = mark.name.removesuffix(".done")
-        if len(name) == _SEGMENT_NAME_LENGTH and segment_start(name) + SEGMENT_SIZE <= before:
-            (pg_wal / name).unlink(missing_ok=True)
-            mark.unlink(missing_ok=True)
-            removed += 1
-    return removed
+    names = archived_segments(pg_wal, before)
+    for name in sorted(names, key=segment_start):  # oldest first, so that an interruption leaves no gap
+        (pg_wal / name).unlink(missing_ok=True)
+        (pg_wal / "archive_status" / f"{name}.done").unlink(missing_ok=True)
+    return len(names)
 
 
 def write_tombstones(pg_wal: Path, own: int, claim: int) -> None:

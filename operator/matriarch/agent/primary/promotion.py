@@ -29,6 +29,7 @@ from matriarch.decide.ha.election import LEASE, next_epoch
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.logical_slots import synchronized_voters
 from matriarch.decide.ha.voters import standby_names
+from matriarch.decide.instance.disk_space import can_promote
 from matriarch.postgres.conninfo import slot_name
 from matriarch.postgres.timeline import WalPosition
 
@@ -159,6 +160,12 @@ class Holder:
 
     async def promote(self) -> float:
         instance = self._instance
+        if not can_promote(instance.volume.space):
+            # A failed attempt would also end the archiver, whose progress frees the space. As after failed attempts,
+            # another instance may be elected meanwhile (`should_yield`).
+            instance.report.reason = "the volume is too full for a promotion"
+            await instance.poll_postgres()  # an attempt that timed out may have succeeded
+            return 0.2
         begun = boottime()
         async with instance.control:
             lease = instance.lease

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from matriarch.common.backoff import backoff
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 MB = 1 << 20
@@ -173,6 +174,20 @@ def should_remove_wal_early(space: Space) -> bool:
 
 def _short_below(total: int) -> int:
     return min(total // 4, 3 * enough_above(total))
+
+
+def pause_between_checkpoints(attempts: int, *, is_primary: bool) -> float:
+    """Return the seconds until the next attempt to remove the same archived WAL.
+
+    Some of it always stays, for `wal_keep_size`. Each checkpoint of a primary writes WAL, so those become rare.
+    A standby's attempt writes nothing, and may succeed as soon as the primary's next checkpoint has arrived.
+    """
+    return backoff(attempts, 2.0, 300.0) if is_primary else 2.0
+
+
+def can_promote(space: Space) -> bool:
+    """Return whether the first segment of a new timeline fits. PostgreSQL exits if it does not."""
+    return not space.total_bytes or space.free_bytes + space.ballast_bytes > SEGMENT_SIZE
 
 
 def should_stop_autovacuum(space: Space) -> bool:

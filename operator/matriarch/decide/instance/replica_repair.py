@@ -328,7 +328,7 @@ def choose_repair(
     if observation.held and repair not in ("free-space", "carry-on"):
         return RepairAction("wait", "replay on this delayed replica was paused manually, so it is left unchanged")
     if repair == "free-space" and repair in tried and now - history.tried_at >= FREE_SPACE_INTERVAL:
-        return RepairAction(repair)  # WAL that was waiting to be archived may be stored by now
+        return RepairAction(repair)  # slots for other members may have been created again
     if repair in tried and repair != "clone":
         return RepairAction("wait", f"{', '.join(tried)} did not help")
     if repair == "restart" and observation.needed and diagnosis.fault in _ACKNOWLEDGES:

@@ -216,6 +216,8 @@ def render_main(
         values[RESERVED_SPACE] = _megabytes(settings.reserved_bytes)
     if settings.read_only:
         values["default_transaction_read_only"] = "on"
+    if settings.read_only and settings.archive == "on":
+        values["wal_recycle"] = "off"  # a recycled segment frees no space, so writes would stay stopped
     if settings.read_only or not settings.summarize:
         values["summarize_wal"] = "off"  # on a full volume, WAL would be retained for summaries that cannot be written
     libraries = (*settings.preload, *_list(values.get("shared_preload_libraries", "")))

@@ -7,6 +7,7 @@ import threading
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -23,6 +24,7 @@ from matriarch.decide.ha.guard import RESTART_TIMEOUT
 from matriarch.decide.ha.lease import LeaseState, Promotion
 from matriarch.decide.ha.lease_changes import suspended
 from matriarch.decide.ha.member import Member
+from matriarch.decide.instance.disk_space import GB, MB, Space
 from tests.unit.agent.primary.cluster_fakes import TWO, Cluster
 from tests.unit.support.agent_fakes import FakeServer
 from tests.unit.support.herd import QUORUM, A, B, Postgres
@@ -185,6 +187,33 @@ async def test_heartbeats_resume_when_postgresql_becomes_primary_again(
     assert primary.server_role == "primary"
     await cluster.live(1)
     assert primary.responsive_voters(SECOND) == 2
+
+
+async def test_winner_without_space_for_a_segment_stays_a_standby(monkeypatch: pytest.MonkeyPatch) -> None:
+    winner = Cluster(monkeypatch, replace(QUORUM, promoting=Promotion(2, 1, 100)), "standby").a
+    winner.volume.space = Space(total_bytes=GB, free_bytes=7 * MB, state="full", writes_stopped=True)
+    promote = AsyncMock()
+    winner.server = FakeServer(promote=promote, status=AsyncMock(return_value=None))  # type: ignore[assignment]
+    assert await Holder(winner).promote() > 0
+    assert (winner.server_role, promote.await_count) == ("standby", 0)
+
+
+async def test_change_of_role_clears_the_former_roles_reports(monkeypatch: pytest.MonkeyPatch) -> None:
+    instance = Cluster(monkeypatch, QUORUM, "primary").a
+    loop = Loop(instance)
+    monkeypatch.setattr(loop, "_facts", AsyncMock(side_effect=MatriarchError("the step ends here")))
+    instance.server = FakeServer(postmaster=lambda: 1)  # type: ignore[assignment]
+    instance.standby.diagnosis = {"ailment": "VolumeFull"}
+    instance.primary.failed_duties["slots"] = "the query failed"
+    with pytest.raises(MatriarchError):
+        await loop._run_step()
+    assert (instance.standby.diagnosis, list(instance.primary.failed_duties)) == (None, ["slots"])
+
+    instance.leases.state = replace(QUORUM, holder=B)
+    instance.server_role = "standby"
+    with pytest.raises(MatriarchError):
+        await loop._run_step()
+    assert instance.primary.failed_duties == {}
 
 
 async def test_heartbeats_stop_before_processes_exit_on_hung_disk(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -119,6 +119,7 @@ async def test_clients_are_drained_after_stepping_down_and_before_the_watches_en
     for name in (
         "Canary",
         "DiskSpaceMonitor",
+        "ArchivedWalCleanup",
         "ReplacedData",
         "OldTimelineCleanup",
         "Summarizer",

@@ -24,7 +24,7 @@ from matriarch.agent.postgres.replication.slots import PhysicalSlots
 from matriarch.agent.supervisor.processes import is_busy
 from matriarch.common.errors import Unavailable
 from matriarch.postgres.config.settings import SHARED_DEFAULTS, lower_than_primary
-from matriarch.postgres.lsn import parse_lsn
+from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn, segment_start
 
 _FAILED = """
 SELECT EXISTS (SELECT FROM pg_stat_activity
@@ -40,7 +40,7 @@ SELECT pg_get_wal_replay_pause_state() <> 'not paused' AS paused,
        (SELECT setting::bigint FROM pg_settings WHERE name = 'max_standby_streaming_delay') AS patience
 """
 
-_KEPT_FROM = "SELECT min(restart_lsn)::text AS kept FROM pg_replication_slots"
+_KEPT_FROM = "SELECT coalesce(min(restart_lsn), 'FFFFFFFF/FFFFFFFF')::text AS kept FROM pg_replication_slots"
 _SHARED = "SELECT name, setting::int AS value FROM pg_settings WHERE name = ANY($1)"
 
 
@@ -160,13 +160,19 @@ class StandbyRepair:
         try:
             await self._await_no_summaries()
             await self._quorum.checkpoint(timeout=timeout)
-            await self._remove_stored_wal()
+            await self.remove_archived_wal()
         finally:
             if settings is not None:
                 await self._lifecycle.configure(settings)
 
-    async def _remove_stored_wal(self) -> None:
-        """Remove the archived WAL that PostgreSQL would remove at its next restartpoint.
+    async def end_of_removable_wal(self) -> int:
+        """Return the end of the newest archived segment in pg_wal that no slot retains, or 0 if there is none."""
+        kept = await self._kept_by_slots()
+        names = await files.in_thread(DISK_TIMEOUT, wal_files.archived_segments, self._handle.pg_wal, kept)
+        return max((segment_start(name) + SEGMENT_SIZE for name in names), default=0)
+
+    async def remove_archived_wal(self) -> None:
+        """On a standby, remove the archived WAL that PostgreSQL would remove at its next restartpoint.
 
         A restartpoint needs a newer checkpoint record from the primary, which a standby with a full volume cannot
         receive.
@@ -174,14 +180,15 @@ class StandbyRepair:
         control = await self._datadir.control_data()
         if control is None:
             return
-        # Consider every slot, including synchronized logical slots and the slot of a running backup.
-        row = await self._handle.sessions.fetchrow("WAL retained by slots", _KEPT_FROM, timeout=5.0)
-        kept = parse_lsn(row["kept"]) if row["kept"] else control.redo
-        removed = await files.in_thread(
-            DISK_TIMEOUT, wal_files.remove_archived, self._handle.pg_wal, min(control.redo, kept)
-        )
+        needed = min(control.redo, await self._kept_by_slots())
+        removed = await files.in_thread(DISK_TIMEOUT, wal_files.remove_archived, self._handle.pg_wal, needed)
         if removed:
             log.warning("removed %d archived WAL files that are no longer needed", removed)
+
+    async def _kept_by_slots(self) -> int:
+        """Return the oldest LSN that any slot retains, also a synchronized logical slot or that of a running backup."""
+        row = await self._handle.sessions.fetchrow("WAL retained by slots", _KEPT_FROM, timeout=5.0)
+        return parse_lsn(row["kept"])
 
     async def _await_no_summaries(self) -> None:
         """Wait about 5 s at most for `summarize_wal = off` to take effect, then continue regardless.

@@ -21,7 +21,7 @@ from matriarch.common.backoff import backoff
 from matriarch.postgres.timeline import Switch, WalPosition
 
 FIRST_PAUSE = 0.5
-MAX_PAUSE = 30.0  # Maximum seconds between attempts, half of PostgreSQL's own retry interval.
+MAX_PAUSE = 10.0  # Maximum seconds between attempts. If WAL has filled a volume, writes wait for the next one.
 WAIT_FOR_PRIMARY = 1.0
 MAX_WAIT_FOR_PRIMARY = 10.0
 SETTLE = 2.0
