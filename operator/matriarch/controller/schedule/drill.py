@@ -131,7 +131,7 @@ def _facts(
 
 
 def _newest_good(context: BackupContext, schedule: str) -> Object | None:
-    """Return the schedule's newest good Backup. One that failed to restore is tried again, unless it is known to be lost."""
+    """Return the schedule's newest good Backup. One that failed to restore is tried again, unless it is lost."""
     own = [b for b in context.records if b.schedule == schedule and b.can_attempt_restore and b.finished_at and b.file]
     newest = newest_backup(backup for backup in own if not has_lost_objects(backup)) or newest_backup(own)
     return dict(newest.resource) if newest is not None else None
