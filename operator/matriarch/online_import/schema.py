@@ -28,7 +28,7 @@ from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.session_settings import RESTRICTED_KINDS, set_sql
 from matriarch.sql.application import adopt_sql, application_settings, with_function_paths
 from matriarch.sql.catalog import resolve_table
-from matriarch.sql.grants import ON_SCHEMAS, read_default_grants, read_grants, revoke_grants
+from matriarch.sql.grants import MANAGED_DEFAULT_PRIVILEGES, ON_SCHEMAS, read_default_grants, read_grants, revoke_grants
 from matriarch.sql.server import Session
 
 T = TypeVar("T")
@@ -90,6 +90,9 @@ async def prepare_schemas(run: ImportRun) -> None:
     """A schema that the target already has, such as one of an earlier copy, must not grant more than the source's."""
     schemas = await names(run.source.session, f"SELECT nspname FROM pg_namespace WHERE oid IN {IMPORTED_SCHEMAS}")
     await revoke_grants(run.target.session, ON_SCHEMAS, _EARLIER_GRANTS, schemas)
+    # DatabaseRoles wait during an Import, and grant their privileges again afterwards.
+    for default in await read_default_grants(run.target.session, MANAGED_DEFAULT_PRIVILEGES):
+        await run.target.session.execute(default.reset_sql())
     await _copy_public_schema(run)
 
 

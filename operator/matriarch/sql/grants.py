@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from matriarch.postgres.managed_objects import MARK_HOLDER
 from matriarch.postgres.sql import quote
 from matriarch.sql.sessions import Connection
 
@@ -57,6 +58,13 @@ _DEFAULT_GRANTS = """
         WHERE defaclnamespace = 0) acl
     WHERE {condition}
     ORDER BY is_built_in
+"""
+MANAGED_DEFAULT_PRIVILEGES = f"""(
+    to_regrole('{MARK_HOLDER}') IS NOT NULL AND defaclnamespace <> 0 AND defaclobjtype IN ('r', 'S')
+    AND pg_has_role(defaclrole, 'USAGE')
+    AND NOT EXISTS (SELECT FROM aclexplode(nullif(defaclacl, '{{}}')) item WHERE item.grantee = 0))"""
+"""The rows of pg_default_acl that a DatabaseRole creates, on a server of the operator: grants to roles on the future
+tables and sequences of one schema.
 """
 
 

@@ -8,7 +8,8 @@ import asyncpg
 import pytest
 
 from matriarch.online_import.model import OBSTACLES, WRONG_PHASE
-from tests.postgres.online_import.servers import Pair, refusal_reason
+from matriarch.postgres.managed_objects import MARK_HOLDER
+from tests.postgres.online_import.servers import Pair, findings_by_reason, refusal_reason
 
 ROW_SECURITY = """
     CREATE TABLE rls (id int PRIMARY KEY); INSERT INTO rls SELECT generate_series(1, 10);
@@ -184,3 +185,29 @@ async def test_defaults_of_cloudnative_pg_need_no_consent_and_its_roles_stay_beh
         source.sql("DROP ROLE streaming_replica, cnpg_metrics_exporter, cnpg_pooler_pgbouncer, cnpg_shop")
     assert {finding.severity for finding in findings} == {"warning"}
     assert set(re.findall(r"cnpg_\w+|streaming_replica", str(findings))) == {"cnpg_shop"}
+
+
+async def test_the_privileges_of_a_database_role_leave_the_target_empty(pair: Pair) -> None:
+    for_future = "ALTER DEFAULT PRIVILEGES IN SCHEMA {} GRANT SELECT ON {} TO {};"
+    await pair.target.execute(
+        "CREATE SCHEMA reports; GRANT USAGE ON SCHEMA public, reports TO web;"
+        + for_future.format("public", "TABLES", "web")
+        + for_future.format("public", "SEQUENCES", "web")
+        + for_future.format("reports", "TABLES", "web"),
+        "postgres",
+    )
+    assert "TargetNotEmpty" in await findings_by_reason(pair, "obstacle"), "no operator runs this server"
+
+    pair.target.server.sql(f"CREATE ROLE {MARK_HOLDER}")
+    try:
+        await pair.target.execute(for_future.format("reports", "TYPES", "web").replace("SELECT", "USAGE"), "postgres")
+        assert "TargetNotEmpty" in await findings_by_reason(pair, "obstacle"), "no DatabaseRole grants that"
+        await pair.target.execute("ALTER DEFAULT PRIVILEGES IN SCHEMA reports REVOKE ALL ON TYPES FROM web", "postgres")
+
+        before = pair.target.dump()
+        assert await findings_by_reason(pair, "obstacle") == {}
+        assert pair.target.dump() == before
+        assert (await pair.importer().start()).problems == ()
+        assert await pair.target.column("SELECT has_table_privilege('web', 'ledger', 'SELECT')") == [False]
+    finally:
+        pair.target.server.sql(f"DROP ROLE {MARK_HOLDER}")

@@ -12,7 +12,15 @@ from matriarch.common.errors import NextStep, Refused
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.online_import import description, guard
-from matriarch.online_import.catalog import IMPORTED_RELATION, KEY_WATCH, names, read_tables, relations, user_object
+from matriarch.online_import.catalog import (
+    IMPORTED_RELATION,
+    KEY_WATCH,
+    kept,
+    names,
+    read_tables,
+    relations,
+    user_object,
+)
 from matriarch.online_import.checks.contents import check_contents
 from matriarch.online_import.checks.exclusions import check_exclusions
 from matriarch.online_import.checks.locale import locale_findings
@@ -30,6 +38,7 @@ from matriarch.online_import.state import ImportRun, State
 from matriarch.online_import.wal_cap import read_wal_cap
 from matriarch.postgres.providers import LeftOut
 from matriarch.postgres.version import VERSIONS
+from matriarch.sql.grants import MANAGED_DEFAULT_PRIVILEGES
 
 OLDEST_SOURCE = 13
 OLDEST_TARGET = 15
@@ -37,6 +46,9 @@ _MAX_NAMED_OBJECTS = 3
 
 _SIZE = f"""SELECT coalesce(sum(pg_total_relation_size(c.oid)), 0)::bigint FROM pg_class c
             WHERE relkind IN ('r', 'm') AND {IMPORTED_RELATION}"""
+_NOT_CONTENT = ("schema:", "extension:", "default privileges of:")
+_OTHER_DEFAULT_PRIVILEGES = f"""SELECT pg_describe_object(tableoid, oid, 0) FROM pg_default_acl o
+                                WHERE {kept("o")} AND NOT {MANAGED_DEFAULT_PRIVILEGES}"""
 _OWNS_DATABASE = """
     SELECT pg_has_role(datdba, 'USAGE') AND has_database_privilege(oid, 'CREATE')
        AND has_database_privilege(oid, 'TEMP')
@@ -120,7 +132,8 @@ async def _check_pg_dump(source: Side, target: Side) -> list[Finding]:
 
 async def _check_empty(target: Side, size_bytes: int, options: Options) -> list[Finding]:
     described = await description.describe(target, {})
-    objects = [key.replace(":", "", 1) for key in described if not key.startswith(("schema:", "extension:"))]
+    objects = [key.replace(":", "", 1) for key in described if not key.startswith(_NOT_CONTENT)]
+    objects += await names(target.session, _OTHER_DEFAULT_PRIVILEGES)
     objects += await description.unsupported_objects(target.session)
     not_empty = Finding("obstacle", Reason.TARGET_NOT_EMPTY, "The target is not empty", "Use a new database.")
     findings = about(not_empty, objects[:_MAX_NAMED_OBJECTS])
