@@ -5,10 +5,14 @@ A physical backup is recovered in a temporary server. Its selected databases the
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass, replace
 from functools import partial
 
 from matriarch.backup.postgresql.continuous.export import list_databases, scratch_export
+from matriarch.backup.postgresql.dump.database import translate_errors
+from matriarch.backup.postgresql.load import extension_versions
+from matriarch.backup.postgresql.load.loader import read_extension_versions
 from matriarch.backup.postgresql.load.naming import default_name, renamed_by_url
 from matriarch.backup.postgresql.load.target import DatabaseOccupied
 from matriarch.backup.postgresql.logical.postgres_database import POSTGRES
@@ -120,6 +124,41 @@ async def target_names(request: Request, opened: OpenedManifest) -> dict[str, st
     if may_be_renamed and (not request.is_project or await is_operator_server(server)):
         renamed[POSTGRES] = default_name(POSTGRES, saved)
     return {name: renamed.get(name, name) for name in selected}
+
+
+async def extension_changes(sources: Sources, request: Request, opened: OpenedManifest) -> list[str]:
+    """Return the warnings that a restore of this logical backup would give about the versions of extensions."""
+    names = await target_names(request, opened)
+    databases = [d for d in opened.details.databases if d.name in names and set(d.extensions) - {"plpgsql"}]
+    if not databases:
+        return []
+    store = await in_thread(sources.open_cluster)
+    saved = await in_thread(lambda: read_extension_versions(store, opened, [d.name for d in databases]))
+    server = Server.from_url(request.url)
+    is_superuser = (await server_facts(request.url)).superuser
+    left_out = request.task.left_out.extensions if request.task.left_out else ()
+    warnings = []
+    for database in databases:
+        name = names[database.name]
+        keeps_database = not is_superuser or name == POSTGRES
+        versions = await _target_versions(server, name, saved[database.name], keeps_database=keeps_database)
+        restored = set(database.extensions).difference(left_out)
+        warnings += extension_versions.change_warnings(database.name, restored, saved[database.name], versions)
+    return warnings
+
+
+async def _target_versions(server: Server, name: str, saved: dict[str, str], *, keeps_database: bool) -> dict[str, str]:
+    """A restore that works inside an existing database also keeps the extensions that are installed there."""
+    existing = [name] if keeps_database else []
+    with translate_errors():
+        for database in (*existing, server.database, POSTGRES):  # The first two may not exist yet.
+            with contextlib.suppress(NoDatabase):
+                async with server.session(database or POSTGRES, name="matriarch restore") as session:
+                    versions = await extension_versions.choose_versions(session, saved)
+                    if database in existing:
+                        versions |= await extension_versions.installed_versions(session)
+                    return versions
+    return {}
 
 
 async def load(server: Server, transfer: Transfer, task: RestoreTask, *, is_project: bool) -> RestoreResult:

@@ -127,9 +127,9 @@ async def _dump(
     lsn = await _wal_position(session, facts)
     properties = await read_properties(session, name, version=facts.version_number)
     size = await session.fetchval("SELECT pg_catalog.pg_database_size(pg_catalog.current_database())")
-    installed = [r[0] for r in await session.fetch("SELECT extname FROM pg_catalog.pg_extension ORDER BY 1")]
+    versions = await session.fetch("SELECT extname, extversion FROM pg_catalog.pg_extension ORDER BY 1")
     excluded = await find_exclusions(session) if name == POSTGRES else Exclusions()
-    installed = [extension for extension in installed if extension not in excluded.extensions]
+    installed = {extension: version for extension, version in versions if extension not in excluded.extensions}
     dumped_tables = [t for t in await fingerprint.find_tables(session) if t.schema not in scope.omitted_schemas]
     on_standby = facts.role == "standby"
     # A standby has no rows of unlogged tables, and pg_dump skips them too.
@@ -148,7 +148,7 @@ async def _dump(
     await fingerprint.lock_tables(session, included)
     sequences_before = await fingerprint.find_sequences(session, scope.omits)
 
-    create = create_section(properties, name).encode() + await settings_comment(session)
+    create = create_section(properties, name).encode() + await settings_comment(session, installed)
     await in_thread(lambda: packer.write(create))
     packer.end_section("create", name)
     await in_thread(lambda: packer.write(SET_MONETARY_LOCALE + scope.preamble))

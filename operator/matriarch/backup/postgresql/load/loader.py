@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import logging
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
 
@@ -16,7 +17,7 @@ import asyncpg
 
 from matriarch.backup.postgresql.deleted_roles import disable_in_dump
 from matriarch.backup.postgresql.dump import directory_objects
-from matriarch.backup.postgresql.load import role_labels, search_path, target
+from matriarch.backup.postgresql.load import extension_versions, role_labels, search_path, target
 from matriarch.backup.postgresql.load.errors import load_error, skip_warning
 from matriarch.backup.postgresql.load.extension_rows import MovedRows, RowFinder, reorder
 from matriarch.backup.postgresql.load.left_out import read_filter
@@ -27,7 +28,7 @@ from matriarch.backup.postgresql.load.request import RestoreRequest
 from matriarch.backup.postgresql.load.target import TargetDatabase
 from matriarch.backup.postgresql.logical import roles
 from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql
-from matriarch.backup.postgresql.logical.saved_settings import settings_for_load
+from matriarch.backup.postgresql.logical.saved_settings import saved_extension_versions, settings_for_load
 from matriarch.backup.postgresql.subprocesses import Subprocess
 from matriarch.common.cancellation import StopFlag, in_thread
 from matriarch.common.errors import Corrupt, Unavailable
@@ -46,6 +47,8 @@ from matriarch.repository.names import parse_timestamp
 from matriarch.repository.stores.base import Store
 from matriarch.sql.application import ApplicationSettings, application_settings
 from matriarch.sql.server import Server, Session
+
+log = logging.getLogger(__name__)
 
 _CONNECTION_LOST = 2  # psql's exit code
 _LOCALE_TIMEOUT = 120  # seconds
@@ -89,6 +92,21 @@ def read_text(store: Store, opened: OpenedManifest) -> Iterator[bytes]:
     return directory_objects.read(store, opened, opened.body.object)
 
 
+def read_extension_versions(store: Store, opened: OpenedManifest, names: Collection[str]) -> dict[str, dict[str, str]]:
+    """Return the saved versions for each of these databases, reading no further than necessary. Raises Corrupt."""
+    versions: dict[str, dict[str, str]] = {}
+    splitter = Splitter(read_text(store, opened), ProgressTracker())
+    with failed_checks.recording(store, opened.manifest, Depth.READ, is_complete=False):
+        for section in opened.details.sections:
+            if len(versions) == len(names):
+                break
+            if section.kind == "create" and section.database in names:
+                versions[section.database] = saved_extension_versions(splitter.whole(section))
+            else:
+                splitter.skip(section)
+    return versions
+
+
 async def load(
     request: RestoreRequest,
     server: Server,
@@ -111,6 +129,7 @@ async def load(
     splitter = Splitter(text, tracker)
     global_statements: list[str] = []
     settings: dict[str, ApplicationSettings] = {}
+    versions: dict[str, dict[str, str]] = {}
     create_section = b""
     labels: list[role_labels.RoleLabel] = []
     left_out = request.task.left_out or LeftOut()
@@ -146,6 +165,7 @@ async def load(
             sql,
             settings[name],
             database.extensions,
+            versions=versions[name],
             partial=is_partial,
             dump_filter=filters[name],
             adapt_locales=adapt_locales,
@@ -188,6 +208,7 @@ async def load(
         elif section.kind == "database" and database in by_name:
             destination = destinations[database]
             tracker.note = f"database {database}"
+            versions[database] = await _choose_versions(request, session, by_name[database], create_section)
             properties = await locales[database].adapt_properties(by_name[database].properties)
             await session.execute(create_sql(properties, destination.temporary, major))
             # Only superusers may connect until the database has its final name.
@@ -230,6 +251,18 @@ async def load(
                 labels = await role_labels.apply_labels(inside, labels)
     extensions = {name for database in selected for name in database.extensions}
     tracker.warnings.extend(role_labels.judge_rejected(labels, extensions))
+
+
+async def _choose_versions(
+    request: RestoreRequest, session: Session, database: Database, create_section: bytes
+) -> dict[str, str]:
+    saved = saved_extension_versions(create_section)
+    chosen = await extension_versions.choose_versions(session, saved)
+    if not request.is_temporary:
+        for warning in extension_versions.change_warnings(database.name, database.extensions, saved, chosen):
+            log.info(warning)  # A Job reports its warnings only after the switch.
+            request.tracker.warnings.append(warning)
+    return chosen
 
 
 async def _prepare_roles(

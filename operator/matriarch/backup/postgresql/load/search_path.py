@@ -16,10 +16,10 @@ from __future__ import annotations
 
 import re
 import secrets
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 
-from matriarch.backup.postgresql.load import extension_steps
+from matriarch.backup.postgresql.load import extension_steps, extension_versions
 from matriarch.backup.postgresql.load.batches import PsqlBatches
 from matriarch.backup.postgresql.load.left_out import DumpFilter
 from matriarch.backup.postgresql.load.locales import MAY_NAME_LOCALE
@@ -69,13 +69,14 @@ def rewrite_for_rows(
     settings: ApplicationSettings,
     extensions: Collection[str] = (),
     *,
+    versions: Mapping[str, str] | None = None,
     partial: bool = False,
     dump_filter: DumpFilter | None = None,
     adapt_locales: Callable[[str], str] | None = None,
 ) -> Iterator[bytes]:
     """Rewrite a dump to load rows with the application's search path, and everything else with the dump's.
 
-    A `partial` dump may lack the functions of its event triggers.
+    `versions` has the extensions' versions. A `partial` dump may lack the functions of its event triggers.
     """
     statements = Statements(text)
     batches = PsqlBatches()
@@ -108,6 +109,9 @@ def rewrite_for_rows(
             if adapt_locales and MAY_NAME_LOCALE.search(statement.sql):
                 adapted = adapt_locales(statement.sql.decode("latin-1")).encode("latin-1")
                 statement = replace(statement, text=statement.comments + adapted)
+            if versions and statement.outline.startswith(b"CREATE EXTENSION "):
+                versioned = extension_versions.with_version(statement.sql.decode("latin-1"), versions)
+                statement = replace(statement, text=statement.comments + versioned.encode("latin-1"))
             sql = _rewrite_definition(statement.portable(), settings, partial)
             if dump_filter:
                 sql = dump_filter.if_present(statement, sql)

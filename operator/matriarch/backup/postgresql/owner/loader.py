@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -17,6 +17,7 @@ import asyncpg
 
 from matriarch.backup.postgresql.load.batches import MAX_STATEMENTS, can_batch
 from matriarch.backup.postgresql.load.errors import without_row_values
+from matriarch.backup.postgresql.load.extension_versions import with_version
 from matriarch.backup.postgresql.load.locales import MAY_NAME_LOCALE, TargetLocales
 from matriarch.backup.postgresql.owner.entries import DumpStatement, identifiers, read_statements
 from matriarch.backup.postgresql.owner.plan import LoadAction, RestoreScope, action_for
@@ -60,6 +61,7 @@ class SchemaLoader:
         locales: TargetLocales,
         missing_roles: Collection[str],
         untouched: Sequence[int],
+        extension_versions: Mapping[str, str],
     ) -> None:
         """`untouched` has the OIDs of the relations that must not be written."""
         self._session = session
@@ -69,6 +71,7 @@ class SchemaLoader:
         self._search_path = settings.for_rows()["search_path"]
         self._missing_roles = set(missing_roles)
         self._untouched = untouched
+        self._extension_versions = extension_versions
         self._relations: dict[tuple[str | None, str], _Relation] | None = None
         self._batch: list[_Queued] = []
         self._has_path_for_rows = False
@@ -136,6 +139,8 @@ class SchemaLoader:
                 await self._set_sequence(statement)
             case LoadAction.RUN:
                 await self._submit(statement, partial(self._run, statement))
+            case LoadAction.TRY if statement.entry.kind == "EXTENSION":
+                await self._submit(statement, partial(self._create_extension, statement.sql))
             case LoadAction.TRY:
                 await self._submit(statement, partial(self._try, statement.sql))
             case LoadAction.TRY_LAST:
@@ -191,6 +196,11 @@ class SchemaLoader:
             await self._submit(statement, partial(self._run, statement))
         else:
             self._notes[_SKIPPED].append(str(entry))
+
+    async def _create_extension(self, sql: str) -> None:
+        """A provider may list a version that it does not let its customers install."""
+        if await self._attempt(with_version(sql, self._extension_versions)) is not None:
+            await self._try(sql)
 
     async def _set_owner(self, sql: str) -> None:
         if await self._attempt(sql):  # The new owner may not have CREATE on the schema yet.

@@ -17,7 +17,7 @@ from asyncpg.transaction import Transaction
 
 from matriarch.backup.postgresql.dump import directory_objects
 from matriarch.backup.postgresql.dump.copy_reader import await_with_check
-from matriarch.backup.postgresql.load import naming, target
+from matriarch.backup.postgresql.load import extension_versions, naming, target
 from matriarch.backup.postgresql.load.errors import (
     LACKS_LOCALE,
     difference_error,
@@ -34,7 +34,7 @@ from matriarch.backup.postgresql.load.target import DatabaseOccupied
 from matriarch.backup.postgresql.logical import fingerprint
 from matriarch.backup.postgresql.logical.properties import create_sql, properties_sql, read_properties
 from matriarch.backup.postgresql.logical.roles import created_role_names
-from matriarch.backup.postgresql.logical.saved_settings import settings_for_load
+from matriarch.backup.postgresql.logical.saved_settings import saved_extension_versions, settings_for_load
 from matriarch.backup.postgresql.owner import privileges, replaced
 from matriarch.backup.postgresql.owner.entries import read_statements
 from matriarch.backup.postgresql.owner.loader import SchemaLoader
@@ -316,6 +316,7 @@ class SchemaRestore:
         target_settings = await application_settings(
             session, [await session.fetchval("SELECT session_user"), properties.owner]
         )
+        saved_versions = saved_extension_versions(self._contents.create_section)
         loader = self._loader(
             session,
             scope,
@@ -323,8 +324,15 @@ class SchemaRestore:
             locales=self._backup.locales(session),
             missing_roles=self._contents.roles - (await target.roles(session)).keys(),
             untouched=list(untouched),
+            extension_versions=await extension_versions.choose_versions(session, saved_versions),
         )
         await self._backup.load(loader, self._server, self._contents.moved_rows)
+        # An extension that was installed already keeps its version.
+        installed = await extension_versions.installed_versions(session)
+        database = self._database
+        self.warnings += extension_versions.change_warnings(
+            database.name, database.extensions, saved_versions, installed
+        )
         for statement in defaults:
             await session.execute(statement)
         await privileges.reset_object_grants(session, scope.schemas, [o.oid for o in objects if o.kind == "function"])

@@ -39,6 +39,10 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
         options, options.backup_id, options.max_rate, databases=options.database, url=url, only_own=is_project
     )
     choice = access.run(restores.choose(access, request), "reading the store")
+    announced = []
+    if choice.recovery is None and (options.dry_run or options.in_place):
+        announced = access.run(restores.extension_changes(access, request, choice.opened), "reading the store")
+        warn(*announced)
     if options.dry_run:
         _preview(server, access, request, choice, options)
         return
@@ -50,7 +54,7 @@ def restore(url: str, options: RestoreOptions, *, is_project: bool = False) -> N
     with protecting(request, choice.opened.manifest, options):
         done = access.run(restores.apply(access, request, choice))
         subject = choice.description[0].upper() + choice.description[1:] if choice.state_time else choice.description
-        _show_restored(subject, done, access.tracker.warnings, options)
+        _show_restored(subject, done, access.tracker.warnings, announced, options)
         if is_project:
             require_application_restored(request.task, done)
 
@@ -89,8 +93,10 @@ def _confirm(server: Server, access: StoreAccess, request: Request, choice: rest
     terminal.confirm(console.printable(question), yes=False)
 
 
-def _show_restored(subject: str, done: RestoreResult, warnings: list[str], options: RestoreOptions) -> None:
-    warn(*warnings)
+def _show_restored(
+    subject: str, done: RestoreResult, warnings: list[str], announced: list[str], options: RestoreOptions
+) -> None:
+    warn(*(warning for warning in warnings if warning not in announced))
     if options.as_json:
         show_json({"superusers": [], "roles_without_password": [], **msgspec.to_builtins(done), "warnings": warnings})
         return
