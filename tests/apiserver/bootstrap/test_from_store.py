@@ -82,8 +82,9 @@ class Orders:
         await self.world.reconcile("Restore", name)
         return name, (await self.world.jobs("verify"))[0]
 
-    async def restoring(self, method: str) -> Object:
+    async def restoring(self, method: str, **spec: Object) -> Object:
         name, job = await self.begin_restore(method)
+        await self.patch(spec=spec)
         await self.world.complete_job(job, backup_result(backup_file(hour=2), task="verify"))
         await self.world.reconcile("Restore", name)
         await self.reconcile()
@@ -166,6 +167,15 @@ async def test_no_instance_starts_before_a_physical_restore(orders: Orders, worl
     assert lease_codec.from_manifest(await orders.get("Lease")).state.filling.restore == restore["metadata"]["uid"]
     assert await orders.get("Pod", "orders-1") is None
     assert [task_of(job).predecessor.action for job in await world.jobs("predecessor")] == ["record"]
+
+
+@pytest.mark.parametrize(("method", "size"), [("physical", "1Gi"), ("logical", "1500Mi")])
+async def test_the_first_volume_grows_to_what_the_backup_needs(orders: Orders, method: str, size: str) -> None:
+    await orders.restoring(method, storage={"size": "256Mi"}, autoscaling={"storage": {"maxSize": "1500Mi"}})
+    cluster = await orders.reconcile()
+    claim = await orders.get("PersistentVolumeClaim", "orders-1")
+    assert claim["spec"]["resources"]["requests"]["storage"] == cluster["status"]["volumeSize"] == size
+    assert cluster["spec"]["storage"]["size"] == "256Mi"
 
 
 @pytest.mark.parametrize("missing", ["", "Later writes were not restored."])

@@ -85,7 +85,8 @@ async def test_the_named_restore_fills_a_waiting_sqlite_cluster(world, tmp_path,
     store = History(tmp_path, world.namespace)
     store.back_up(2, "a", "logical", age_days=3)
     store.back_up(1, "b", "logical")
-    restore = await apply_named_restore(world, await search(world, store, SQLITE))
+    spec = {**SQLITE, "autoscaling": {"storage": {"maxSize": "5Gi"}}}
+    restore = await apply_named_restore(world, await search(world, store, spec))
     name = restore["metadata"]["name"]
     assert restore["spec"]["source"]["store"]["cluster"] == store.name(1)
 
@@ -95,7 +96,8 @@ async def test_the_named_restore_fills_a_waiting_sqlite_cluster(world, tmp_path,
     for _ in range(2):
         await reconcile(world, "orders")
     await start_pod(world, "orders")
-    assert (await reconcile(world, "orders"))["spec"] == SQLITE
+    cluster = await reconcile(world, "orders")
+    assert (cluster["spec"], cluster["status"]["volumeSize"]) == (spec, "2Gi")
     await world.reconcile("Restore", name)
     (job,) = await world.jobs("restore")
     if succeeds:
@@ -126,9 +128,10 @@ async def test_the_named_restore_fills_a_waiting_sharded_cluster_with_its_engine
     for member in SHARDS:
         folders.back_up(member)
         folders.archive(member, 2, 3)
-    stored = {**SHARDED, "replication": {"mode": "sharded", "sharded": {"engine": "fdw", "shards": 2}}}
+    spec = {**SHARDED, "storage": {"size": "256Mi"}, "autoscaling": {"storage": {"maxSize": "5Gi"}}}
+    stored = {**spec, "replication": {"mode": "sharded", "sharded": {"engine": "fdw", "shards": 2}}}
     folders.record("last", 1, 3, spec=stored)
-    cluster = await search(world, History(tmp_path, world.namespace, "orders-co"), SHARDED)
+    cluster = await search(world, History(tmp_path, world.namespace, "orders-co"), spec)
     name = (await apply_named_restore(world, cluster))["metadata"]["name"]
 
     await world.reconcile("Restore", name)
@@ -145,6 +148,7 @@ async def test_the_named_restore_fills_a_waiting_sharded_cluster_with_its_engine
     for member in SHARDS:
         created = await require_object(world, "DatabaseCluster", f"orders-{member}")
         assert created["metadata"]["annotations"][names.FILLED_BY].startswith(f"{name}-{member}/")
+        assert created["spec"]["storage"]["size"] == "1Gi", "the backups need more than the spec's size"
 
 
 @pytest.mark.parametrize("succeeds", [True, False])

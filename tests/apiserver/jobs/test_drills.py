@@ -207,6 +207,8 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     cluster = await world.kube.get("DatabaseCluster", world.namespace, "orders")
     assert cluster is not None
     assert status_and_reason(cluster, "ObjectivesMet") == ("Unknown", "NotDrilled")
+    grown = {"status": {"volumeSize": "9Gi"}}
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", grown, subresource="status")
     annotation = {"metadata": {"annotations": {"matriarch.dev/drill": "1"}}}
     await world.kube.patch("BackupSchedule", world.namespace, "files", annotation)
     schedule = await world.reconcile("BackupSchedule", "files")
@@ -215,7 +217,7 @@ async def test_physical_backup_is_drilled_with_the_wal_archive_in_its_store(worl
     assert task is not None
     assert (task.method, task.archive, task.archived_to) == ("physical", True, "0/5000000")
     (volume,) = [v for v in job["spec"]["template"]["spec"]["volumes"] if v["name"] == "drill"]
-    assert int(volume["emptyDir"]["sizeLimit"]) == 4 << 30
+    assert volume["emptyDir"]["sizeLimit"] == "9Gi", "the archive may have what has filled the cluster's volumes"
     # Long idle, with no WAL pending.
     await world.complete_job(job, passed_drill_result({"status": backup_status}, age=9000.0))
     schedule = await world.reconcile("BackupSchedule", "files")

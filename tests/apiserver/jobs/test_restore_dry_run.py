@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -19,10 +20,16 @@ from matriarch.cli.main import build_app
 from matriarch.decide.backup.outcome import UNRESTORABLE
 from matriarch.kube.client import Kube
 from matriarch.kube.errors import Forbidden
-from tests.apiserver.backup_world import KEY_TEXT, S3, World, status_and_reason
+from tests.apiserver.backup_world import KEY_TEXT, S3, World, backup_result, status_and_reason
 from tests.apiserver.jobs.restores import FILE, change_store, rename_secret
-from tests.apiserver.recovery_world import create_physical_backup, create_restore_hold, create_source_cluster
+from tests.apiserver.recovery_world import (
+    backup_file,
+    create_physical_backup,
+    create_restore_hold,
+    create_source_cluster,
+)
 from tests.apiserver.sqlite_world import create_sqlite_cluster
+from tests.insights.health.cli import matriarch
 
 Command = Callable[[str], Awaitable[str | None]]
 BACKUPS = {
@@ -153,6 +160,37 @@ async def test_dry_run_agrees_with_the_restore(
 @pytest.mark.parametrize(("year", "reason"), [(2025, "TargetTooEarly"), (2999, "TargetTooLate")])
 async def test_unreachable_time_is_refused(restore: Command, year: int, reason: str) -> None:
     assert await restore(f"{COPY} --target-time {year}-01-01T00:00:00Z --dry-run") == reason
+
+
+@pytest.mark.parametrize(("volume_size", "reason"), [("20Gi", "TargetTooSmall"), ("40Gi", None)])
+async def test_the_size_that_the_source_has_reached_counts(
+    world: World, restore: Command, api_server: ApiServer, volume_size: str, reason: str | None
+) -> None:
+    file_bytes = 30 << 30
+    await create_physical_backup(world, "large", hour=3, sizeBytes=file_bytes)
+    await patch_status(world, volumeSize=volume_size)
+    options = "orders --backup large --as again"
+    assert await restore(f"{options} --dry-run") == reason
+    recover = f"recover orders --scenario ransomware --before 2026-03-01T05:00:00Z --backup large -n {world.namespace}"
+    output = await asyncio.to_thread(
+        matriarch, *recover.split(), "--dry-run", expect=int(bool(reason)), KUBECONFIG=str(api_server.kubeconfig)
+    )
+    assert ("[TargetTooSmall]" in output) == bool(reason)
+
+    await restore(options)
+    (created,) = await world.kube.list("Restore", world.namespace)
+    name = created["metadata"]["name"]
+    await world.reconcile("Restore", name)
+    result = backup_result(backup_file(3), task="verify")
+    await world.complete_job(
+        (await world.jobs("verify"))[0], replace(result, backup=replace(result.backup, size=file_bytes))
+    )
+    real = await world.reconcile("Restore", name)
+    copy = await world.kube.get("DatabaseCluster", world.namespace, "again")
+    if reason is None:
+        assert copy["spec"]["storage"]["size"] == volume_size
+    else:
+        assert (copy, real["status"]["phase"]) == (None, "Failed")
 
 
 async def test_backup_that_failed_to_restore_is_refused(world: World, restore: Command) -> None:

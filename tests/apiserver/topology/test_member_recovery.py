@@ -228,6 +228,19 @@ async def test_the_store_supplies_a_large_spec_and_the_point_before_a_time(world
     assert await copy.condition("Stalled") is None  # s1 was still joining, and starts empty
 
 
+async def test_the_recorded_spec_follows_the_overrides(world, store):
+    replication = {**SHARDED, "sync": {"number": 1}}
+    scaled = {"instances": 3, "replication": replication, "autoscaling": {"replicas": {"maxInstances": 4}}}
+    store.record("last", 1, 3, spec={**SPEC, **scaled})
+    target = {"cluster": "copy", "overrides": {"instances": 1}}
+    await world.create("Restore", "all", {"source": SOURCE, "target": target})
+    await advance_restore(world, store, "all")
+    await pass_checks(world, "all-co", "all-s1", "all-s2")
+    await advance_restore(world, store, "all")
+    spec = (await world.kube.get("DatabaseCluster", world.namespace, "copy"))["spec"]
+    assert spec == {**SPEC, "instances": 1, "replication": SHARDED}
+
+
 async def test_a_backup_without_a_record_takes_the_replication_from_the_restore(world, store):
     overrides = {"replication": SHARDED, "backup": {"stores": [S3]}}
     await world.create("Restore", "all", {"source": SOURCE, "target": {"cluster": "copy", "overrides": overrides}})

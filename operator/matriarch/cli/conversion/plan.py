@@ -10,6 +10,7 @@ from datetime import datetime
 from matriarch.cli.conversion.survey import PlanOptions, Survey
 from matriarch.common.errors import Refused
 from matriarch.common.topology_limits import CITUS_POSTGRES_VERSION, MAX_NAME, UNTESTED_VERSIONS
+from matriarch.decide.cluster.volume_size import reached_size
 from matriarch.decide.topology.members import member_parameters, role_of, wanted_members
 from matriarch.jobs.topology_spec import Topology
 from matriarch.kube.client import Object
@@ -92,7 +93,9 @@ def plan_conversion(
             "target": {"cluster": target, "overrides": overrides | {"replication": replication}},
         },
     )
-    inherited = source["spec"] if source else {"version": survey.version}
+    inherited: Object = {"version": survey.version}
+    if source is not None:
+        inherited = {**source["spec"], "storage": {**source["spec"]["storage"], "size": reached_size(source)}}
     ordinary = {key: value for key, value in inherited.items() if key not in ("hibernate", "services", "passwords")}
     spec, left_out = converted_spec(ordinary | overrides, replication)
     cluster = manifest("DatabaseCluster", target, spec)

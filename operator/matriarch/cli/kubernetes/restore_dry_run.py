@@ -21,6 +21,7 @@ from matriarch.decide.backup.record import (
 )
 from matriarch.decide.backup.recoverable import archive_store
 from matriarch.decide.backup.store_access import is_same_bucket_folder
+from matriarch.decide.cluster.volume_size import check_volume_size, restored_volume_size
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import Manifest, condition_of, labels_of, status_of
 from matriarch.decide.online_import.holds import hold
@@ -101,6 +102,7 @@ async def check_restore(kube: Kube, restore: Object) -> None:
         _refuse(plan.verdict)
     await _check_access(kube, request, request.backup)
     _refuse(_expected_job_failure(request))
+    _refuse(await _check_volume_size(kube, request))
 
 
 def _refuse(verdict: Verdict | None) -> None:
@@ -186,6 +188,20 @@ async def _check_inherited_image(kube: Kube, request: _Request) -> Verdict | Non
         return None
     source = await kube.get("DatabaseCluster", request.namespace, request.backup["spec"]["cluster"])
     return inherited_image_refusal(source, source["spec"].get("image")) if source is not None else None
+
+
+async def _check_volume_size(kube: Kube, request: _Request) -> Verdict | None:
+    if request.mode is not Mode.RECOVER:
+        return None
+    status = status_of(request.backup)
+    file_bytes = status.get("physical", {}).get("wholeBytes") or status.get("sizeBytes", 0)
+    size = request.spec["target"].get("overrides", {}).get("storage", {}).get("size")
+    if size is None:
+        source = await kube.get("DatabaseCluster", request.namespace, request.backup["spec"]["cluster"])
+        if source is None:
+            return None  # The size then follows from the backup.
+        size = restored_volume_size(source["spec"], source, file_bytes, physical=True)
+    return check_volume_size(str(size), file_bytes)
 
 
 def _check_backup(request: _Request) -> Verdict | None:

@@ -34,6 +34,7 @@ from matriarch.kube.errors import Forbidden
 from matriarch.kube.listing import backups_of
 from matriarch.postgres.lsn import parse_lsn
 from matriarch.resources import names
+from matriarch.resources.autoscaling import with_autoscaling
 from matriarch.resources.members import PARENT_LABEL
 
 BEFORE_ISOLATION = "matriarch.dev/before-isolation"
@@ -62,6 +63,7 @@ async def diagnose(kube: PodClient, namespace: str, request: Request) -> Diagnos
         staleness = condition(await with_current_status(kube, resource), stale_status.CONDITION)
         if staleness.get("reason") == stale_status.LEASE_AHEAD:
             note(printable(f"warning: {staleness['message']} The plan rests on it: check that the operator runs."))
+        resource = with_autoscaling(resource)  # An added replica can fail like any other.
         cluster = read_cluster(resource)
         instances = [
             await _read_instance(kube, resource, name, claims.get(name))

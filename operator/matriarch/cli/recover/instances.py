@@ -16,6 +16,7 @@ from matriarch.decide.ha import lease_codec
 from matriarch.decide.recover.outcome import StepResult, seconds_between
 from matriarch.decide.recover.steps import RecoveryStep
 from matriarch.kube.client import Object
+from matriarch.resources.autoscaling import with_autoscaling
 from matriarch.resources.names import BACKUP_OF_LABEL, SWITCHOVER, TAKEOVER, selector
 
 _TAKEOVER_ATTEMPTS = 6  # an instance refuses a takeover for 15 s after it last saw the primary
@@ -126,6 +127,6 @@ async def await_ready(context: Context, step: RecoveryStep) -> StepResult:
         # The status can still describe a Pod that was just replaced.
         pods = await context.kube.list("Pod", context.namespace, selector(step.subject))
         ready = [pod for pod in pods if is_true(pod, "Ready") and not pod["metadata"].get("deletionTimestamp")]
-        if is_true(cluster, "Ready") and len(ready) >= cluster["spec"].get("instances", 0):
+        if is_true(cluster, "Ready") and len(ready) >= with_autoscaling(cluster)["spec"].get("instances", 0):
             break
     return done()

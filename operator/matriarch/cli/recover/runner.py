@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
 from matriarch.cli import terminal
 from matriarch.cli.kubernetes.kubeconfig import connect
 from matriarch.cli.kubernetes.pod_client import PodClient
+from matriarch.cli.kubernetes.restore_dry_run import check_restore
 from matriarch.cli.options import RunOptions
 from matriarch.cli.recover import evidence, instances, isolation, output, passwords, restore, sites
 from matriarch.cli.recover.context import Context, StepFailed
@@ -76,6 +78,7 @@ def run_procedure(
     journal = _call(prepare, options, interrupted="nothing was changed")
     if options.dry_run or not journal.plan.steps:
         show_result(output.to_document(journal), output.format_plan(journal), as_json=options.as_json)
+        _call(partial(_check_restores, journal), options, interrupted="nothing was changed")
         return
     note(output.format_plan(journal) + "\n")
     confirm("Carry out this plan?", yes=options.yes)
@@ -114,6 +117,18 @@ def _require_same_arguments(journal: Journal, arguments: dict[str, Any]) -> None
             "continue the plan, or add --start-over to discard it.",
             reason="RecoveryUnfinished",
         )
+
+
+async def _check_restores(journal: Journal, kube: PodClient, namespace: str) -> None:
+    """Raise Refused where a Restore of the plan would fail, as `restore --dry-run` does."""
+    for step in journal.plan.steps[len(journal.results) :]:
+        if step.action is not Action.RESTORE or await kube.get("Restore", namespace, step.details["name"]) is not None:
+            continue
+        manifest = restore.restore_manifest(namespace, step.details)
+        if "fallback" in step.details:  # The plan continues if the backup is lost.
+            await kube.create(manifest, dry_run=True, strict=True)
+        else:
+            await check_restore(kube, manifest)
 
 
 async def run_steps(context: Context, journal: Journal) -> None:

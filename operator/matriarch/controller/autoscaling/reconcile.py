@@ -11,7 +11,6 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.topology import has_members
 from matriarch.common.errors import Unavailable
 from matriarch.common.units import quantity
-from matriarch.controller.autoscaling.effective import with_autoscaling
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.env import Env
 from matriarch.controller.maintenance.windows import read_windows
@@ -30,6 +29,7 @@ from matriarch.decide.objects import condition_of, parse_time, rfc3339
 from matriarch.kube.client import Object
 from matriarch.reports.forecast import FORECAST_PATH, Forecasts
 from matriarch.reports.insights import History
+from matriarch.resources.autoscaling import with_autoscaling
 from matriarch.resources.names import CLUSTER_LABEL
 
 KIND = "Autoscaler"

@@ -17,6 +17,7 @@ from matriarch.decide.backup.record import (
     SCHEDULE_LABEL,
     needs_full_backup,
 )
+from matriarch.decide.cluster.volume_size import reached_size
 from matriarch.decide.objects import annotations_of
 from matriarch.jobs import spec as job_spec
 from matriarch.kube.client import Object
@@ -61,8 +62,8 @@ def backup_job(
     )
     max_rate = backup["spec"].get("maxRate")
     template = job_template(env, context, location, task, name=name, owner=backup, server=server, max_rate=max_rate)
-    if context.cluster is not None:
-        volume = int(quantity(context.cluster.spec.storage.size))
+    if context.cluster_object is not None:
+        volume = int(quantity(reached_size(context.cluster_object)))
         compressed = status.get("compression") != "none"
         needed = (
             logical_memory(volume, compressed=compressed) if source is None else backup_memory(context.backups, volume)

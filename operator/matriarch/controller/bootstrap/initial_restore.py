@@ -15,6 +15,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import create_if_absent
 from matriarch.controller.restore.new_cluster import RESTORED_BY
 from matriarch.controller.restore.status import describe_end
+from matriarch.decide.cluster.volume_size import initial_size_note
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import status_of
 from matriarch.decide.restore import later_writes
@@ -32,8 +33,9 @@ async def create_or_adopt(env: Env, manifest: Object) -> None:
         await create_if_absent(env, manifest)
     elif waits_for_any_restore(DatabaseCluster.model_validate(existing)):
         version = existing["metadata"]["resourceVersion"]
+        annotations = metadata["annotations"] | initial_size_note(existing["spec"], manifest["spec"]["storage"]["size"])
         change = {
-            "metadata": {"annotations": metadata["annotations"], "resourceVersion": version},
+            "metadata": {"annotations": annotations, "resourceVersion": version},
             "spec": _required_by_data(manifest["spec"]),
         }
         await env.kube.patch("DatabaseCluster", metadata["namespace"], metadata["name"], change)

@@ -17,7 +17,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 from matriarch.api.cluster.bootstrap import BootstrapStatus, ClusterBootstrap
-from matriarch.api.restore import Restore
+from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.controller.backup.base_backup import backup_manifest
 from matriarch.controller.backup.context import (
     OF_CLUSTER,
@@ -40,6 +40,7 @@ from matriarch.decide.backup.record import (
 )
 from matriarch.decide.cluster.actions import Apply, CreateLease, Plan
 from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.cluster.volume_size import initial_size_note, largest_bytes, restored_volume_size
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
 from matriarch.decide.objects import child_metadata
 from matriarch.decide.restore.facts import RestoreStep
@@ -132,7 +133,7 @@ async def _search(view: ClusterView, context: BackupContext, env: Env) -> Verdic
         required=spec.from_store == "Required",
         folder=spec.from_folder,
         major=int(view.blueprint.defaults.version),
-        volume_bytes=view.facts.desired.storage,
+        volume_bytes=largest_bytes(view.resource["spec"]),
     )
     searched = await search.run_jobs(env, context, "search")
     choice = searched.obstacle or choose(searched.results, request)
@@ -183,8 +184,10 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
         message = f"Restore {name} failed: {error.message} To try again, run `kubectl delete rst {name}`."
         return Verdict.stalled("RestoreFailed", message)
     if restore.status.step == RestoreStep.CREATE:
-        known = restore.status.checked.preloaded_for if restore.status.checked else None
-        notes = {PRELOADED_FOR: known or PRELOADED_FOR_UNKNOWN}
+        checked = restore.status.checked or CheckedBackup()
+        spec = view.resource["spec"]
+        size = restored_volume_size(spec, None, checked.size_bytes or 0, physical=status.method == "physical")
+        notes = {PRELOADED_FOR: checked.preloaded_for or PRELOADED_FOR_UNKNOWN, **initial_size_note(spec, size)}
         await env.kube.patch("DatabaseCluster", namespace, view.blueprint.name, {"metadata": {"annotations": notes}})
         await search.run_jobs(env, await gather(namespace, view.blueprint.name, env), "record")
         change = {"phase": BootstrapPhase.RESTORING, "restore_uid": restore.metadata.uid}

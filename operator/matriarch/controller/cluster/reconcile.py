@@ -9,7 +9,6 @@ from matriarch.api.cluster.topology import has_members
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.controller import cache, restored_objects
 from matriarch.controller.autoscaling import reconcile as autoscaler
-from matriarch.controller.autoscaling.effective import with_autoscaling
 from matriarch.controller.backup import bucket_key, encryption_key, health
 from matriarch.controller.backup.context import OF_CLUSTER
 from matriarch.controller.bootstrap.reconcile import advance_bootstrap
@@ -44,6 +43,7 @@ from matriarch.decide.major_upgrade.facts import Phase, UpgradeStep
 from matriarch.decide.verdict import Readiness, Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, Conflict, WebhookUnavailable
+from matriarch.resources.autoscaling import with_autoscaling
 from matriarch.resources.names import labels
 
 log = logging.getLogger(__name__)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from decimal import Decimal
 
 from pydantic import ValidationError
 
@@ -19,6 +18,7 @@ from matriarch.controller.bootstrap.state import awaited_restore
 from matriarch.decide.backup.store_access import cluster_folder
 from matriarch.decide.cluster.conditions import LOSS_SEEN
 from matriarch.decide.cluster.facts import DesiredCluster, Instance
+from matriarch.decide.cluster.parameter_sizes import oversized_parameters
 from matriarch.decide.restore.scheduled_jobs import HOLD_PARAMETERS
 from matriarch.kube.client import Object
 from matriarch.postgres.config import parameters
@@ -33,7 +33,6 @@ from matriarch.resources.members import PARENT_LABEL
 
 _RESERVED_CONNECTIONS = 10  # connections reserved for the superuser and the agent
 _MAX_SHOWN_ERRORS = 5
-_BUFFER_BYTES = 8192  # the unit of shared_buffers
 _SYSTEM_IDENTIFIER = re.compile(r"-(\d+)$")  # at the end of a folder's name
 
 
@@ -137,14 +136,6 @@ def _address(store: BackupStore, folder: str) -> str:
     return backup_store.address(backup_store.StoreLocation(store=store, folder=folder, key=None, cluster=""))
 
 
-def _number(defaults: ClusterDefaults, name: str) -> Decimal:
-    """Return a parameter in its own unit. It is 0 if unset or invalid, which validation reports separately."""
-    try:
-        return parameters.catalogue(defaults.version)[name].number(defaults.parameters.get(name, "0"))
-    except (MatriarchError, ValueError):
-        return Decimal(0)
-
-
 def module_advice(blueprint: Blueprint) -> list[str]:
     """Name the parameters of unloaded modules, except those with which a Restore holds every possible scheduler."""
     user_parameters = {
@@ -177,26 +168,12 @@ def _advice(blueprint: Blueprint) -> list[str]:
 def _size_advice(blueprint: Blueprint) -> list[str]:
     """Warn of parameters that are too large for the memory limit or the volume."""
     spec = blueprint.cluster.spec
-    advice = []
     limits = (spec.resources.limits if spec.resources is not None else None) or {}
-    if (
-        "memory" in limits
-        and _number(blueprint.defaults, "shared_buffers") * _BUFFER_BYTES >= quantity(limits["memory"]) * 3 / 4
-    ):
-        advice.append(
-            f"shared_buffers takes most or all of the memory limit of {limits['memory']}: PostgreSQL is "
-            "OOM-killed when the buffers fill. A quarter of the limit is usual."
-        )
-    slot_bytes = _number(blueprint.defaults, "max_slot_wal_keep_size") * 2**20
-    half_volume = quantity(spec.storage.size) / 2
-    if not 0 <= slot_bytes <= half_volume:
-        advice.append(
-            "max_slot_wal_keep_size allows more than half of the volume: an unavailable replica or a forgotten slot "
-            "can fill it, which stops writes."
-        )
-    if _number(blueprint.defaults, "max_wal_size") * 2**20 > half_volume:
-        advice.append("max_wal_size allows more than half of the volume: a bulk load can fill it, which stops writes.")
-    return advice
+    defaults = blueprint.defaults
+    oversized = oversized_parameters(
+        defaults.parameters, defaults.version, memory_limit=limits.get("memory"), volume_size=spec.storage.size
+    )
+    return list(oversized.values())
 
 
 def _pooler_advice(defaults: ClusterDefaults) -> list[str]:

@@ -18,8 +18,9 @@ from matriarch.controller.jobs.lifecycle import create_job
 from matriarch.controller.restore import credentials, physical
 from matriarch.controller.restore.jobs import RestoreJobs
 from matriarch.controller.restore.source import RestoreSourceState
-from matriarch.controller.schedule.drill_job import LOGICAL_SPACE_FACTOR, PHYSICAL_SPACE_FACTOR, WAL_HEADROOM_BYTES
+from matriarch.controller.schedule.drill_job import WAL_HEADROOM_BYTES
 from matriarch.controller.sqlite import shipped_restore
+from matriarch.decide.cluster.volume_size import LOGICAL_SPACE_FACTOR, PHYSICAL_SPACE_FACTOR, reached_size
 from matriarch.jobs.live_spec import UndoTask
 from matriarch.jobs.spec import TablesTask
 from matriarch.kube.client import Object
@@ -40,6 +41,7 @@ async def create(jobs: RestoreJobs) -> None:
     spec = restore.spec
     options = restore.spec.tables or restore.spec.undo
     assert options is not None
+    assert context.cluster_object is not None
     assert context.cluster is not None
     task = _undo_task(restore, spec.undo, context) if spec.undo else await _tables_task(env, restore, context, source)
     template = jobs.template(task, ServerSpec(hosts=(jobs.primary,), user="postgres"))
@@ -55,7 +57,7 @@ async def create(jobs: RestoreJobs) -> None:
     size = max(source.size, (restore.status.checked or CheckedBackup()).size_bytes or 0)
     storage = options.storage
     # The data may have grown since the backup, up to the size of the cluster's volume.
-    volume_bytes = int(quantity(context.cluster.spec.storage.size))
+    volume_bytes = int(quantity(reached_size(context.cluster_object)))
     limit = (
         max(size * (PHYSICAL_SPACE_FACTOR if source.physical else LOGICAL_SPACE_FACTOR), volume_bytes)
         + WAL_HEADROOM_BYTES

@@ -10,12 +10,13 @@ from pydantic import ValidationError
 from matriarch.api.cluster.postgresql import Bootstrap
 from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.model import refusals
-from matriarch.api.restore import CheckedBackup, Overrides, Restore
+from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import Refused
-from matriarch.common.units import quantity
 from matriarch.controller.images import default_image
 from matriarch.controller.settings import Settings
+from matriarch.decide.cluster.volume_size import check_volume_size, restored_volume_size
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
+from matriarch.decide.restore.overrides import with_overrides
 from matriarch.decide.restore.refusals import major
 from matriarch.decide.restore.scheduled_jobs import RESTORED_FROM, hold_parameters
 from matriarch.decide.sqlite.backup import is_sqlite_backup
@@ -24,26 +25,15 @@ from matriarch.postgres.config.parameters import validate
 from matriarch.postgres.config.preload import libraries
 from matriarch.postgres.version import VERSIONS
 from matriarch.resources import names
+from matriarch.resources.autoscaling import with_autoscaling
 from matriarch.resources.members import NEEDS_CITUS_IMAGE, PARENT_LABEL
 
 RESTORED_BY = "matriarch.dev/restored-by"
 """The annotation with the uid of the Restore that created a cluster. A Restore into a new cluster requires it."""
 
 _PRELOAD = "shared_preload_libraries"
-_MIB = 1024**2
 _GIB = 1024**3
 _STORAGE_FACTOR = 3  # times the backup's size, if the source cluster is unknown
-_REPLACED_BY_OVERRIDES = (
-    "instances",
-    "resources",
-    "scheduling",
-    "backup",
-    "image",
-    "imagePullSecrets",
-    "serviceAccountAnnotations",
-    "seLinuxOptions",
-)
-_MERGED_WITH_OVERRIDES = ("storage", "parameters", "bootstrap")
 _SOURCE_ONLY_FIELDS = ("primary", "replica", "hibernate", "services", "passwords")
 """Spec fields that describe the source cluster's current roles, addresses and credentials. They are not copied."""
 
@@ -70,12 +60,10 @@ def new_cluster_manifest(
         spec["bootstrap"] = {**spec.get("bootstrap", {}), "database": checked.database, "owner": checked.owner}
     if physical:
         _set_version(spec, major(checked.postgres_version) or spec["version"])
-    if restore.spec.target.overrides is not None:
-        apply_overrides(spec, restore.spec.target.overrides)
+    spec["storage"]["size"] = volume_size_for(spec, source, checked, physical=physical)
+    spec = with_overrides(spec, overrides_of(restore), restore.spec.target.cluster)
     if bootstrap := _acceptable(spec.pop("bootstrap", {})):
         spec["bootstrap"] = bootstrap
-    if not sqlite:
-        _adapt_replication(spec, restore.spec.target.cluster)
 
     annotations = {
         RESTORED_BY: restore.metadata.uid,
@@ -87,7 +75,8 @@ def new_cluster_manifest(
     if preloaded_for and not sqlite:
         annotations[PRELOADED_FOR] = preloaded_for
     if physical:
-        _check_volume_size(spec, checked)
+        if too_small := check_volume_size(spec["storage"]["size"], checked.size_bytes or 0):
+            raise Refused(too_small.message, reason=too_small.reason)
         annotations[names.FILLED_BY] = f"{restore.metadata.name}/{restore.metadata.uid}"
         if source is not None and source.status.architecture:
             annotations[names.ARCHITECTURE] = source.status.architecture
@@ -132,19 +121,6 @@ def _set_version(spec: dict[str, Any], version: str) -> None:
     spec["version"] = version
 
 
-def _check_volume_size(spec: dict[str, Any], checked: CheckedBackup) -> None:
-    size = str(spec["storage"]["size"])
-    needed_bytes = checked.size_bytes or 0
-    if quantity(size) < needed_bytes:
-        needed_mib = math.ceil(needed_bytes / _MIB)
-        raise Refused(
-            f"The backup's files take {needed_mib} MiB and do not fit on volumes of "
-            f"{spec['storage']['size']}: set target.overrides.storage.size to at least that, plus space for "
-            "WAL.",
-            reason="TargetTooSmall",
-        )
-
-
 def _base(source: DatabaseCluster | None, checked: CheckedBackup, *, sqlite: bool) -> dict[str, Any]:
     if source is not None:
         spec: dict[str, Any] = source.spec.model_dump(by_alias=True, exclude_none=True)
@@ -154,6 +130,11 @@ def _base(source: DatabaseCluster | None, checked: CheckedBackup, *, sqlite: boo
             _detach(spec)
         if NEEDS_CITUS_IMAGE in source.metadata.annotations and source.status.effective is not None:
             spec.setdefault("image", source.status.effective.image)  # Only members get the operator's Citus image.
+        if source.spec.autoscaling is not None and source.spec.autoscaling.resources == "Apply":
+            # Added replicas are not copied, because `instances` decides the quorum. The copy adds its own under load.
+            scaled = with_autoscaling(source.model_dump(by_alias=True, exclude_none=True))["spec"]
+            if "resources" in scaled:
+                spec["resources"] = scaled["resources"]
         return {key: value for key, value in spec.items() if key not in _SOURCE_ONLY_FIELDS}
     size_gib = 1 + math.ceil(_STORAGE_FACTOR * (checked.size_bytes or 0) / _GIB)
     storage = {"size": f"{size_gib}Gi"}
@@ -220,32 +201,11 @@ def bootstrap_warning(restore: Restore, checked: CheckedBackup) -> str:
     )
 
 
-def apply_overrides(spec: dict[str, Any], overrides: Overrides) -> None:
-    values = overrides.model_dump(by_alias=True, exclude_none=True)
-    for field in _REPLACED_BY_OVERRIDES:
-        if field in values:
-            spec[field] = values[field]
-    for field in _MERGED_WITH_OVERRIDES:
-        if field in values:
-            spec[field] = {**spec.get(field, {}), **values[field]}
+def overrides_of(restore: Restore) -> dict[str, Any]:
+    overrides = restore.spec.target.overrides
+    return overrides.model_dump(by_alias=True, exclude_none=True) if overrides is not None else {}
 
 
-def _adapt_replication(spec: dict[str, Any], name: str) -> None:
-    """Adapt the replication settings to the new cluster's instances. Those that no longer fit revert to defaults."""
-    replication = dict(spec.pop("replication", {}))
-    sync = dict(replication.pop("sync", {}))
-    if sync.get("number", 0) >= spec["instances"]:
-        sync.pop("number")
-    priorities = []
-    for priority in replication.pop("priorities", ()):
-        ordinal = int(priority["instance"].rpartition("-")[2])
-        if ordinal <= spec["instances"]:
-            priorities.append({**priority, "instance": f"{name}-{ordinal}"})
-    for field in ("delayed", "cascading"):  # a restored copy starts with ordinary replicas
-        replication.pop(field, None)
-    if sync:
-        replication["sync"] = sync
-    if priorities:
-        replication["priorities"] = priorities
-    if replication:
-        spec["replication"] = replication
+def volume_size_for(spec: Object, source: DatabaseCluster | None, checked: CheckedBackup, *, physical: bool) -> str:
+    resource = source.model_dump(by_alias=True, exclude_none=True) if source is not None else None
+    return restored_volume_size(spec, resource, checked.size_bytes or 0, physical=physical)

@@ -32,11 +32,12 @@ def _checked_fields(restore: Restore, backup: result.BackupResult) -> RestoreSta
         backup = replace(backup, databases=tuple(d for d in backup.databases if d.name == selected))
     is_sqlite = is_sqlite_backup(backup.name)
     application = None if is_sqlite else _application_database(backup.databases)
+    whole_size = backup.physical.whole_size if backup.physical is not None else None  # with an increment's parents
     checked = CheckedBackup(
         manifest_sha256=backup.manifest_sha256,
         taken_at=_data_time(backup),
         postgres_version=None if is_sqlite else backup.server_version,
-        size_bytes=backup.size,
+        size_bytes=whole_size or backup.size,
         database=application.name if application else None,
         owner=application.owner if application else None,
         folder=backup.folder,

@@ -28,6 +28,7 @@ from matriarch.decide.backup.objectives import ARCHIVE_DELAY
 from matriarch.decide.backup.record import (
     BackupRecord,
 )
+from matriarch.decide.cluster.volume_size import LOGICAL_SPACE_FACTOR, PHYSICAL_SPACE_FACTOR, reached_size
 from matriarch.jobs.drill_spec import DrillQuery, DrillTask
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.spec import RecoveryTarget, VerifyTask
@@ -40,8 +41,6 @@ TIMEOUT = 14_400
 QUERY_TIMEOUT = 60
 WAL_HEADROOM_BYTES = 2 << 30
 """Extra bytes on the drill's volume for WAL, and for the growth of the data during replay."""
-PHYSICAL_SPACE_FACTOR, LOGICAL_SPACE_FACTOR = 2, 4
-"""The volume size as a multiple of the backup's size. Files keep their size, but SQL also rebuilds the indexes."""
 TASK_LIMIT = 100_000
 """The maximum size of the payload in bytes. It is one environment variable, which the kernel limits to 128 KiB."""
 _DRILL = Drill(cron="0 0 1 1 *")  # defaults for an on-demand drill of a schedule without `spec.drill`
@@ -81,6 +80,11 @@ def drill_templates(
     # No Job of a Restore has less memory than its check.
     check = VerifyTask(method=task.method, moment=RecoveryTarget() if task.method == "physical" else None)
     copy = temporary_copy(parsed, drill.storage, drill.resources, timeout)
+    has_given_size = drill.storage is not None and drill.storage.size is not None
+    if task.archive and context.cluster_object is not None and not has_given_size:
+        # The drill replays the later writes, so its data may grow up to the size of the cluster's volumes.
+        size = max(copy.volume.size, reached_size(context.cluster_object), key=quantity)
+        copy = replace(copy, volume=replace(copy.volume, size=size))
     limits = [kind_of(check).memory, template.memory]
     if task.method == "physical":
         limits.append(copy.memory)

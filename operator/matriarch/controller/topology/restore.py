@@ -14,6 +14,7 @@ from matriarch.api.cluster.spec import DatabaseCluster
 from matriarch.api.cluster.topology import has_members
 from matriarch.api.restore import CheckedBackup, Restore
 from matriarch.common.errors import Refused
+from matriarch.common.units import quantity
 from matriarch.controller.backup import encryption_key
 from matriarch.controller.backup.context import OF_CLUSTER, creation_time
 from matriarch.controller.backup.status import one_shot_status
@@ -22,7 +23,13 @@ from matriarch.controller.bootstrap.state import waits_for_any_restore
 from matriarch.controller.env import Env
 from matriarch.controller.jobs import run_once
 from matriarch.controller.jobs.lifecycle import REFUSALS, create_if_absent
-from matriarch.controller.restore.new_cluster import RESTORED_BY, apply_overrides, hold_jobs, spec_from_backup
+from matriarch.controller.restore.new_cluster import (
+    RESTORED_BY,
+    hold_jobs,
+    overrides_of,
+    spec_from_backup,
+    volume_size_for,
+)
 from matriarch.controller.restore.rebuild import is_rebuild
 from matriarch.controller.restore.source import source_of, target_of
 from matriarch.controller.topology.backups import part_of
@@ -42,6 +49,7 @@ from matriarch.decide.backup.record import (
 from matriarch.decide.jobs import Phase
 from matriarch.decide.objects import condition_of, rfc3339, status_of
 from matriarch.decide.restore.facts import RestoreStep
+from matriarch.decide.restore.overrides import with_overrides
 from matriarch.decide.restore.refusals import MEMBERS_IN_PLACE
 from matriarch.decide.restore.scheduled_jobs import RESTORED_FROM
 from matriarch.decide.topology.backup import combine
@@ -171,7 +179,7 @@ async def _begin(resource: Object, restore: Restore, status: Object, env: Env) -
         children.append(await env.kube.get("Restore", namespace, manifest["metadata"]["name"]) or manifest)
     if all(child.get("status", {}).get("step") == RestoreStep.CREATE and not _failed(child) for child in children):
         spec = sources.spec or _spec_from_backups(children)
-        parent = _new_cluster(restore, sources, spec)
+        parent = _new_cluster(restore, sources, await _with_volume_size(spec, children, env))
         source = await source_of(Restore.model_validate(children[0]), env)
         await encryption_key.inherit(env.kube, parent, source.cluster, source.place)
         rebuilds = await is_rebuild(env, restore, *_source_cluster(restore, backup))
@@ -198,13 +206,21 @@ def _spec_from_backups(children: list[Object]) -> Object:
     return spec_from_backup(max(checked, key=lambda backup: backup.size_bytes or 0))
 
 
+async def _with_volume_size(spec: Object, children: list[Object], env: Env) -> Object:
+    """Each member's volumes grow on their own, but the spec has one size for all. The largest member decides it."""
+    sizes = []
+    for child in map(Restore.model_validate, children):
+        source = await source_of(child, env)
+        sizes.append(volume_size_for(spec, source.cluster, child.status.checked or CheckedBackup(), physical=True))
+    return {**spec, "storage": {**spec["storage"], "size": max(sizes, key=quantity)}}
+
+
 def _new_cluster(restore: Restore, sources: Sources, stored: Object) -> Object:
     spec = {k: v for k, v in stored.items() if k not in ("hibernate", "services", "passwords")}
-    target = restore.spec.target
-    if target.overrides is not None:
-        apply_overrides(spec, target.overrides)
-        if target.overrides.replication is not None:  # a recorded one describes the data, and so takes precedence
-            spec.setdefault("replication", target.overrides.replication.model_dump(by_alias=True, exclude_none=True))
+    overrides = overrides_of(restore)
+    if "replication" in overrides:  # a recorded one describes the data, and so takes precedence
+        spec.setdefault("replication", overrides["replication"])
+    spec = with_overrides(spec, overrides, restore.spec.target.cluster)
     annotations = {RESTORED_BY: restore.metadata.uid, RESTORED_FROM: sources.status["backupName"]}
     filled = {child["spec"]["target"]["cluster"].rpartition("-")[2] for child in sources.restores}
     shard_count = spec["replication"].get("sharded", {}).get("shards", 0)

@@ -164,6 +164,7 @@ class BootstrapRequest:
     folder: str | None
     major: int
     volume_bytes: int
+    """The largest size that the spec allows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -256,5 +257,6 @@ def _obstacle(candidate: Candidate, request: BootstrapRequest) -> Verdict | None
         )
         return Verdict.stalled("VersionUnsupported", message)
     if physical and candidate.size > request.volume_bytes:
-        return Verdict.stalled("TargetTooSmall", f"{candidate} does not fit on the volumes: raise spec.storage.size.")
+        message = f"{candidate} does not fit on the volumes: raise spec.storage.size or autoscaling.storage.maxSize."
+        return Verdict.stalled("TargetTooSmall", message)
     return None

@@ -70,6 +70,44 @@ def test_overrides_win_field_by_field() -> None:
     assert "number" not in manifest.get("replication", {}).get("sync", {}), "a rule for three instances"
 
 
+@pytest.mark.parametrize("physical", [False, True])
+def test_the_copy_gets_what_the_autoscaler_gave_its_source(physical: bool) -> None:
+    autoscaling = {"storage": {"maxSize": "50Gi"}, "replicas": {"maxInstances": 5}, "resources": "Apply"}
+    spec = {**SOURCE, "storage": {"size": "1Gi"}, "autoscaling": autoscaling}
+    status = {"volumeSize": "4Gi", "autoscaling": {"instances": 5, "requests": {"memory": "2Gi"}}}
+    source = DatabaseCluster.model_validate({"metadata": {"name": "orders"}, "spec": spec, "status": status})
+    copy = new_cluster_manifest(restore(), source, CHECKED, physical=physical)["spec"]
+    assert (copy["storage"]["size"], copy["resources"]) == ("4Gi", {"requests": {"memory": "2Gi"}})
+    assert (copy["instances"], copy["autoscaling"]) == (3, autoscaling), "added replicas must not become voters"
+
+
+@pytest.mark.parametrize(
+    ("field", "inherited", "overrides", "expected"),
+    [
+        ("autoscaling", {"replicas": {"maxInstances": 4}}, {"instances": 1}, None),
+        ("autoscaling", {"replicas": {"maxInstances": 4}}, {"instances": 2}, {"replicas": {"maxInstances": 4}}),
+        (
+            "autoscaling",
+            {"replicas": {"maxInstances": 4}, "resources": "Recommend"},
+            {"instances": 5},
+            {"resources": "Recommend"},
+        ),
+        ("pooler", {"mode": "both"}, {"instances": 1}, {"mode": "rw"}),
+        ("pooler", {"mode": "ro"}, {"instances": 1}, None),
+        ("pooler", {"mode": "ro"}, {"instances": 2}, {"mode": "ro"}),
+        ("parameters", {"shared_buffers": "4GB"}, {"resources": {"limits": {"memory": "1Gi"}}}, {}),
+        ("parameters", {"max_wal_size": "4GB", "work_mem": "8MB"}, {"storage": {"size": "5Gi"}}, {"work_mem": "8MB"}),
+        ("parameters", {"max_wal_size": "8GB"}, {"instances": 1}, {"max_wal_size": "8GB"}),  # as on the source
+        ("parameters", {}, {"parameters": {"max_wal_size": "8GB"}}, {"max_wal_size": "8GB"}),
+    ],
+)
+def test_inherited_settings_follow_the_overrides(
+    field: str, inherited: dict[str, Any], overrides: dict[str, Any], expected: dict[str, Any] | None
+) -> None:
+    manifest = new_cluster_manifest(restore(**overrides), cluster(**{field: inherited}), CHECKED)
+    assert manifest["spec"].get(field) == expected
+
+
 def test_pull_secrets_come_from_source_or_overrides() -> None:
     source = [{"name": "old"}]
     new = [{"name": "new"}]
@@ -148,7 +186,8 @@ def test_result_is_valid_for_any_instance_count(
         replication["sync"] = {"number": number}
     if durability is not None:
         replication.setdefault("sync", {})["durability"] = durability
-    source = cluster(instances=before, replication=replication, primary=None)
+    autoscaling = {"replicas": {"maxInstances": max(before, 3)}} if before > 1 else None
+    source = cluster(instances=before, replication=replication, primary=None, autoscaling=autoscaling)
     assert refusals(source) == []
     manifest = new_cluster_manifest(restore(instances=after), source, CHECKED)
     assert refusals(DatabaseCluster.model_validate(manifest)) == []

@@ -16,8 +16,9 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.controller.restore.source import RestoreSourceState, source_of, wait_for_retention
 from matriarch.controller.restore.status import restore_status
-from matriarch.controller.schedule.drill_job import PHYSICAL_SPACE_FACTOR, WAL_HEADROOM_BYTES, drill_volume
+from matriarch.controller.schedule.drill_job import WAL_HEADROOM_BYTES, drill_volume
 from matriarch.decide.backup.record import SCHEDULE_LABEL
+from matriarch.decide.cluster.volume_size import PHYSICAL_SPACE_FACTOR
 from matriarch.decide.restore.facts import Mode, RestoreStep
 from matriarch.decide.restore.plan import plan_restore
 from matriarch.jobs.result import Result

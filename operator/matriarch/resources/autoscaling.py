@@ -3,22 +3,22 @@
 from __future__ import annotations
 
 import copy
+from typing import Any
 
 from matriarch.common.units import quantity
-from matriarch.kube.client import Object
+from matriarch.decide.cluster.volume_size import reached_size
+from matriarch.decide.objects import status_of
 from matriarch.resources import names
 
 
-def with_autoscaling(resource: Object) -> Object:
+def with_autoscaling(resource: dict[str, Any]) -> dict[str, Any]:
     """Return the resource as if the user had written those decisions into its spec."""
     if not (settings := resource["spec"].get("autoscaling")):
         return resource
     spec = copy.deepcopy(resource["spec"])
-    status = resource.get("status") or {}
-    decided = status.get("autoscaling") or {}
+    decided = status_of(resource).get("autoscaling") or {}
     if "storage" in settings:
-        sizes = filter(None, (spec["storage"]["size"], status.get("volumeSize"), decided.get("volumeSize")))
-        spec["storage"]["size"] = max(sizes, key=lambda size: quantity(str(size)))
+        spec["storage"]["size"] = reached_size(resource)
     if "replicas" in settings and "instances" in spec:
         count = min(decided.get("instances", 0), settings["replicas"]["maxInstances"])
         # Cascading replicas are never voters, so neither the quorum nor the candidates for primary change.
