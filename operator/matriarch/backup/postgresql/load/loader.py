@@ -100,7 +100,7 @@ def read_extension_versions(store: Store, opened: OpenedManifest, names: Collect
         for section in opened.details.sections:
             if len(versions) == len(names):
                 break
-            if section.kind == "create" and section.database in names:
+            if section.kind == "create" and section.database is not None and section.database in names:
                 versions[section.database] = saved_extension_versions(splitter.whole(section))
             else:
                 splitter.skip(section)
