@@ -37,7 +37,7 @@ def backup_context(size: str, memory: str | None) -> BackupContext:
         namespace="prod",
         name="orders",
         now=datetime(2026, 3, 1, tzinfo=UTC),
-        cluster_object=None,
+        cluster_object=cluster.model_dump(by_alias=True, exclude_none=True),
         cluster=cluster,
         defaults=None,
         backups=(),
