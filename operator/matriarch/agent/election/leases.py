@@ -134,6 +134,7 @@ class Leases:
         Raises Unavailable, or LeaseChanged if the Lease is missing, invalid or rolled back.
         """
         before = self.version
+        known_before = self.state
         try:
             manifest = await self.kube.get("Lease", self.namespace, self.cluster, timeout=wait)
         except (Unavailable, Forbidden):  # a forbidden member can neither be elected nor see renewals
@@ -155,6 +156,8 @@ class Leases:
                 f"Lease {self.cluster} is invalid ({e}); no instance can use it to become primary"
             ) from e
         if self.state is not None and is_older(read.state, self.state):
+            if known_before is None or not is_older(read.state, known_before):
+                return await self.read(wait=wait)  # A write or a watch event has overtaken the response.
             raise LeaseChanged(f"Lease {self.cluster} was rolled back to epoch {read.state.epoch} and is ignored")
         return read
 

@@ -188,6 +188,22 @@ async def test_late_watch_event_does_not_restore_older_voters() -> None:
     assert client.observe(late).mode == "alone"
 
 
+async def test_read_that_a_write_overtakes_is_no_rollback(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = Server(STATE)
+    client = lease_client(server)
+    await client.read()
+
+    async def respond_late(*_: object, **__: object) -> dict[str, Any]:
+        monkeypatch.undo()
+        response = await server.get()
+        server.write(replace(STATE, epoch=6))
+        client.observe(server.object)
+        return response
+
+    monkeypatch.setattr(server, "get", respond_late)
+    assert (await client.read()).state.epoch == 6
+
+
 async def test_rolled_back_lease_is_rejected() -> None:
     server = Server(STATE)
     client = lease_client(server)
