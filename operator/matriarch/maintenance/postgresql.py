@@ -27,6 +27,7 @@ from matriarch.insights.postgresql.server import Server
 from matriarch.insights.security.postgresql import audit_postgresql
 from matriarch.jobs.maintenance_spec import MaintainTask
 from matriarch.maintenance.cleanup import apply_cleanup
+from matriarch.maintenance.hypertables import drop_empty_chunks
 from matriarch.maintenance.pace import OutOfTime, Pace
 from matriarch.maintenance.postgresql_cleanup import LOCKED, PostgresExpiringTable
 from matriarch.maintenance.postgresql_target import find_target
@@ -115,6 +116,8 @@ class PostgresDatabase:
             table = PostgresExpiringTable(session, cleanup, target, pace, self.task.batch_size)
             try:
                 await apply_cleanup(table, cleanup, result, dry_run=self.task.dry_run)
+                if not self.task.dry_run:
+                    await drop_empty_chunks(session, target, pace, result)
             except LOCKED:
                 result.log(f"Other sessions had locked {cleanup.label}. The next run continues.", "unfinished")
             except asyncpg.InsufficientPrivilegeError as error:

@@ -8,12 +8,15 @@ or its address reused, since the scan.
 
 If row-level security filters the session's own table, each transaction lifts FORCE and puts it back. That locks the
 table, so no transaction then reads more than one range.
+
+The coordinator of the sharding engine fdw lets a transaction write to only one shard, and by default only at the level
+SERIALIZABLE. A batch there stays within one foreign partition.
 """
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import AsyncIterator
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 
@@ -39,7 +42,7 @@ LOCK_TIMEOUT_MS = 500  # below deadlock_timeout, so that the clean-up gives way 
 BATCH_TIMEOUT = 60.0  # seconds
 MAX_BLOCKED_BATCHES = 10  # in a row
 MAX_SUBTRANSACTIONS = 50  # More than 64 in one transaction slow down every other session.
-LOCKED = (asyncpg.LockNotAvailableError, asyncpg.DeadlockDetectedError)
+LOCKED = (asyncpg.LockNotAvailableError, asyncpg.DeadlockDetectedError, asyncpg.SerializationError)
 
 _Address = tuple[str, str]  # tableoid and ctid, as text
 
@@ -122,18 +125,25 @@ class PostgresExpiringTable:
     async def delete_expired(self, deletion: Deletion) -> None:
         blocked = 0
         for pages in self._expired_ranges:
-            rows = await self._find_expired(pages)
-            for start in range(0, len(rows), self.batch_size):
+            for batch in self._batches(await self._find_expired(pages)):
                 activity = f"Deleted {deletion.rows:,} rows from {self.cleanup.label}"
                 async with self.pace.batch(activity, weight=DELETE_WEIGHT):
                     try:
-                        await self._delete_batch(rows[start : start + self.batch_size], deletion)
+                        await self._delete_batch(batch, deletion)
                         blocked = 0
                     except LOCKED:
                         blocked += 1
                         deletion.skipped_locked = True
                 if blocked >= MAX_BLOCKED_BATCHES:
                     return
+
+    def _batches(self, rows: list[_Address]) -> Iterator[list[_Address]]:
+        groups = defaultdict(list)
+        for partition, ctid in rows:
+            groups[partition if self.target.is_sharded else ""].append((partition, ctid))
+        for group in groups.values():
+            for start in range(0, len(group), self.batch_size):
+                yield group[start : start + self.batch_size]
 
     async def _find_expired(self, pages: str) -> list[_Address]:
         """The addresses stay text, because decoding and encoding each one would cost as much as deleting its row."""
@@ -165,12 +175,11 @@ class PostgresExpiringTable:
 
     async def _delete_batch(self, rows: list[_Address], deletion: Deletion) -> None:
         addresses = literal('{"' + '","'.join([ctid for _, ctid in rows]) + '"}')
-        delete = f"""
-            WITH deleted AS (
-                DELETE FROM {self.target.table} WHERE ctid = ANY ({addresses}::tid[]) AND {self.target.expired}
-                RETURNING 1)
-            SELECT FROM deleted
-        """
+        condition = f"ctid = ANY ({addresses}::tid[]) AND {self.target.expired}"
+        if self.target.is_sharded:  # Other shards have rows at the same addresses.
+            partition, _ = rows[0]
+            condition += f" AND tableoid = {int(partition)}"
+        delete = f"WITH deleted AS (DELETE FROM {self.target.table} WHERE {condition} RETURNING 1) SELECT FROM deleted"
         try:
             deletion.rows += int((await self._execute(delete)).removeprefix("SELECT "))
         except asyncpg.PostgresError as error:
@@ -190,7 +199,7 @@ class PostgresExpiringTable:
             addresses=addresses, table=self.target.table, expired=self.target.expired, other_errors=other_errors
         )
         try:
-            async with self._transaction(BATCH_TIMEOUT), self._all_rows():
+            async with self._transaction(BATCH_TIMEOUT, deletes=True), self._all_rows():
                 await self.session.execute(f"DO {literal(block)}")
                 ((deleted, rejection),) = await self.session.fetch(_DELETE_EACH_RESULT)
         except asyncpg.PostgresError as error:
@@ -204,12 +213,12 @@ class PostgresExpiringTable:
 
     async def _execute(self, statement: str) -> str:
         """Run a statement in a transaction of its own, in one round trip if possible, and return its status."""
-        if self._lifts_policies:
-            async with self._transaction(BATCH_TIMEOUT), self._all_rows():
+        if self._lifts_policies or self.target.is_sharded:
+            async with self._transaction(BATCH_TIMEOUT, deletes=True), self._all_rows():
                 return await self.session.execute(statement)
         isolation = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED"
         return await self.session.execute(
-            f"{NO_FORWARDING_SQL}; {isolation}; {_set_timeouts(BATCH_TIMEOUT)}; {statement}"
+            f"{NO_FORWARDING_SQL}; {isolation}; {set_timeouts(BATCH_TIMEOUT)}; {statement}"
         )
 
     async def _fetch(self, seconds: float, query: str, *arguments: object) -> list[asyncpg.Record]:
@@ -217,9 +226,10 @@ class PostgresExpiringTable:
             return await self.session.fetch(query, *arguments)
 
     @asynccontextmanager
-    async def _transaction(self, seconds: float) -> AsyncIterator[None]:
-        async with self.session.transaction(isolation="read_committed"):
-            await self.session.execute(_set_timeouts(seconds))
+    async def _transaction(self, seconds: float, *, deletes: bool = False) -> AsyncIterator[None]:
+        is_serializable = deletes and self.target.is_sharded
+        async with self.session.transaction(isolation="serializable" if is_serializable else "read_committed"):
+            await self.session.execute(set_timeouts(seconds))
             yield
 
     @asynccontextmanager
@@ -239,7 +249,7 @@ def _reference(key: ForeignKey) -> Reference:
     return Reference(child, quote_list(key.columns), parent, quote_list(key.parent_columns), key.on_delete)
 
 
-def _set_timeouts(seconds: float) -> str:
+def set_timeouts(seconds: float) -> str:
     """The settings are local, because a pooler may share the session."""
     timeout_ms = max(1, round(seconds * 1000))
     return f"SET LOCAL lock_timeout = {LOCK_TIMEOUT_MS}; SET LOCAL statement_timeout = {timeout_ms}"

@@ -23,6 +23,8 @@ _COLUMN = """
            pg_catalog.current_setting('is_superuser') = 'on' AS as_superuser, r.rolname AS owner, r.rolsuper AS trusted,
            coalesce(nullif(typbasetype, 0), t.oid)::regtype::text AS type, atttypmod AS precision,
            atthasdef AS has_default,
+           EXISTS (SELECT FROM pg_catalog.pg_inherits JOIN pg_catalog.pg_foreign_table ON ftrelid = inhrelid
+                   WHERE inhparent = c.oid) AS sharded,
            EXISTS (SELECT FROM pg_catalog.pg_class h WHERE h.relname = '_prisma_migrations'
                    AND (h.relnamespace = n.oid OR pg_catalog.pg_table_is_visible(h.oid))) AS has_prisma_history
     FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = relnamespace
@@ -40,6 +42,7 @@ class PostgresTarget:
     owner: str
     is_owned: bool  # by the session's role
     is_filtered: bool  # by row-level security
+    is_sharded: bool  # Its partitions are foreign tables.
     expired: str  # a condition
     not_live: str  # a condition that ambiguous rows meet too
     placeholder: str  # a condition, like the next one
@@ -70,6 +73,7 @@ async def find_target(session: Connection, cleanup: Cleanup) -> PostgresTarget:
         owner=column["owner"],
         is_owned=column["owned"],
         is_filtered=column["filtered"],
+        is_sharded=column["sharded"],
         expired=f"({expired} AND NOT ({placeholder}) AND NOT ({duration}))",
         placeholder=placeholder,
         duration=f"{expired} AND ({duration})",

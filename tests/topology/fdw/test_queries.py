@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import asyncpg
 import pytest
 
-from tests.topology.fdw.cluster import accounts_on, start
+from tests.insights.health.cli import json_output
+from tests.topology.fdw.cluster import accounts_on, migrate, start
 from tests.topology.servers import Servers
 
 
@@ -83,3 +86,17 @@ async def test_a_failover_of_one_shard_fails_no_query_on_another(servers: Server
     assert await update.fetchval(two) == 2
     await client.close()
     await servers.settle()
+
+
+async def test_expired_rows_are_cleaned_up_on_every_shard(servers: Servers) -> None:
+    await start(servers)
+    await migrate(
+        servers,
+        "ALTER TABLE accounts ADD expires timestamptz",
+        "UPDATE accounts SET expires = now() - interval '1 year' WHERE id < 40",
+    )
+    arguments = ("--url", servers.url("co"), "--task", "cleanup", "--cleanup", "accounts.expires")
+    report = await asyncio.to_thread(json_output, "maintain", *arguments)
+    assert report["tasks"][0]["findings"] == []
+    left = await servers.value("co", "SELECT array_agg(id ORDER BY id) FROM accounts", as_owner=True)
+    assert left == list(range(40, 60))
