@@ -130,8 +130,7 @@ spec:
                   description: Suspends new backups. Running ones continue.
                   type: boolean
                 immediate:
-                  description: Takes the first backup at once if the cluster has none. Defaults to true. Ignored for writers
-                    and shards.
+                  description: Takes the first backup at once if the cluster has none. Defaults to true.
                   type: boolean
                 method:
                   description: '`logical` (default) dumps SQL. `physical` copies data files and suits large databases.'

@@ -6,6 +6,7 @@ deleted with the Pod. It gets no certificate and no ServiceAccount, so it cannot
 
 from __future__ import annotations
 
+import os
 from typing import Literal
 
 from matriarch.common.records import Record
@@ -25,6 +26,15 @@ class DrillQuery(Record, kw_only=True):
     database: str
     expect: str | None = None
     timeout: float = 60.0  # seconds
+
+
+ALLOW_EMPTY_VARIABLE = "MATRIARCH_ALLOW_EMPTY"
+"""Set in the drill of a cluster that is not known to have had a table. An image of 0.7 would refuse a new field."""
+
+
+def allows_empty() -> bool:
+    """Return whether a backup without tables passes. It otherwise suggests that the data was lost before the backup."""
+    return ALLOW_EMPTY_VARIABLE in os.environ
 
 
 class DrillTask(Record, kw_only=True):

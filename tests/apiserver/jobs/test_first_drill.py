@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from matriarch.common.reasons import Reason
+from matriarch.jobs.drill_spec import ALLOW_EMPTY_VARIABLE
 from matriarch.kube.client import Object
 from tests.apiserver.backup_world import World, failed_result, status_and_reason
 from tests.apiserver.jobs.schedules import complete_backup, start_hourly_schedule
@@ -59,3 +60,22 @@ async def test_database_that_stays_empty_fails_each_drill_after_one_backup(world
 
     await request_drill(world, "hourly", "again")
     assert len(await world.kube.list("Backup", world.namespace)) == 3
+
+
+@pytest.mark.parametrize(("earlier_tables", "may_be_empty"), [(0, True), (3, False)])
+async def test_only_a_cluster_that_never_had_a_table_may_be_empty(
+    world: World, earlier_tables: int, *, may_be_empty: bool
+) -> None:
+    await world.create_store_secret()
+    await world.create_cluster()
+    await world.create("BackupSchedule", "rare", {"cluster": "orders", "cron": "0 0 29 2 *"})
+    (immediate,) = (await world.reconcile("BackupSchedule", "rare"))["status"]["active"]
+    await complete_with(world, immediate, tables=earlier_tables)
+    (fresh,) = (await request_drill(world, "rare"))["active"]
+    await complete_with(world, fresh, tables=0, finishedAt="2026-03-01T03:00:00Z")
+    for _ in range(2):
+        await world.reconcile("BackupSchedule", "rare")
+
+    (job,) = await world.jobs("drill")
+    variables = [variable["name"] for variable in job["spec"]["template"]["spec"]["containers"][0]["env"]]
+    assert (ALLOW_EMPTY_VARIABLE in variables) == may_be_empty

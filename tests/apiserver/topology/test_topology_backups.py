@@ -89,6 +89,28 @@ async def test_every_member_gets_a_copy_of_the_schedule_with_its_retention(clust
     assert copies["s2"] == {"cluster": "orders-s2", "cron": "@daily", "retention": {"count": 3}, "method": "physical"}
 
 
+async def test_the_first_backup_starts_once_all_members_are_ready(cluster_world, engine):
+    async def backups():
+        await reconcile_schedule(Key("BackupSchedule", cluster_world.namespace, "rare"), cluster_world.env)
+        return [
+            backup["spec"]["cluster"] for backup in await cluster_world.kube.list("Backup", cluster_world.namespace)
+        ]
+
+    await cluster_world.create(replication=SHARDED, backup=BUCKET)
+    await create(cluster_world, "BackupSchedule", "rare", {"cluster": "orders", "cron": "0 0 29 2 *"})
+    await cluster_world.reconcile()
+    identified = {"status": {"systemIdentifier": "7"}}
+    await cluster_world.kube.patch(
+        "DatabaseCluster", cluster_world.namespace, "orders-co", identified, subresource="status"
+    )
+    await settle(cluster_world, unavailable=["orders-s2"])
+    assert await backups() == []
+    await settle(cluster_world)
+    assert await backups() == ["orders"]
+    await reconcile_schedule(Key("BackupSchedule", cluster_world.namespace, "rare-s1"), cluster_world.env)
+    assert await backups() == ["orders"]
+
+
 async def mark_unreadable(world, name, mark=unreadable.MARK):
     await world.kube.patch("Backup", world.namespace, name, {"metadata": {"annotations": {UNRESTORABLE: mark}}})
 

@@ -44,7 +44,7 @@ def insert(cluster, numbers):
 
 def back_up(cluster, **spec):
     """Take a Backup that counts as one of the schedule `rare`."""
-    schedule = resource("BackupSchedule", "rare", {"cluster": "shop", "cron": RARELY, **spec})
+    schedule = resource("BackupSchedule", "rare", {"cluster": "shop", "cron": RARELY, "immediate": False, **spec})
     cluster.kubectl.apply(schedule, namespace=cluster.namespace)
     backup = resource("Backup", "first", {"cluster": "shop"})
     backup["metadata"]["labels"] = {"matriarch.dev/schedule": "rare"}

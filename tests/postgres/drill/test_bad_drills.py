@@ -19,7 +19,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST
-from matriarch.jobs.drill_spec import DrillQuery
+from matriarch.jobs.drill_spec import ALLOW_EMPTY_VARIABLE, DrillQuery
 from matriarch.jobs.result import Result
 from matriarch.jobs.spec import RestoreTask
 from matriarch.repository import catalog, failed_checks
@@ -82,7 +82,9 @@ def test_damaged_or_deleted_physical_backup_fails_the_drill(
     assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.BACKUP_NOT_FOUND)
 
 
-def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_path: Path) -> None:
+def test_empty_backup_fails_the_drill(
+    folder_store: StoreSpec, place: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It restores without errors, but contains no data."""
     server = Postgres(place / "p").create()
     store = open_store(folder_store)
@@ -93,6 +95,11 @@ def test_empty_backup_fails_the_drill(folder_store: StoreSpec, place: Path, tmp_
         assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
         backup = physical_backup(store, server)
         assert_refused(run_checked_drill(folder_store, tmp_path / "drill", backup), Reason.EMPTY_BACKUP, empty_message)
+        with monkeypatch.context() as new_cluster:
+            new_cluster.setenv(ALLOW_EMPTY_VARIABLE, "1")
+            for empty in (backup, make_backup(store, server, servers=[server.server()])):
+                drill_result = run_checked_drill(folder_store, tmp_path / "drill", empty)
+                assert drill_result.ok, drill_result.message
         server.sql("CREATE TABLE t AS SELECT 1 AS i", database="app")
         for backup in (physical_backup(store, server), make_backup(store, server, servers=[server.server()])):
             drill_result = run_checked_drill(folder_store, tmp_path / "drill", backup)

@@ -68,7 +68,7 @@ class _BackupTimes(Model):
     suspend: bool | None = None
     """Suspends new backups. Running ones continue."""
     immediate: bool | None = None
-    """Takes the first backup at once if the cluster has none. Defaults to true. Ignored for writers and shards."""
+    """Takes the first backup at once if the cluster has none. Defaults to true."""
 
 
 class BackupScheduleSpec(BackupOptions, _BackupTimes):

@@ -21,7 +21,7 @@ from matriarch.common.progress import ProgressTracker, duration
 from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
 from matriarch.decide.backup.failed_checks import NO_EVIDENCE, Depth
-from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
+from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask, allows_empty
 from matriarch.repository import failed_checks, names
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.stores.base import Store
@@ -155,7 +155,7 @@ def _check_integrity(connection: apsw.Connection, what: str) -> Integrity:
 
 
 def _require_tables(what: str, tables: int) -> None:
-    if tables == 0:
+    if tables == 0 and not allows_empty():
         raise Corrupt(
             f"{what} contains no tables: the database was empty or had already lost its data when it was "
             "backed up. Check the database and its earlier backups.",

@@ -81,9 +81,13 @@ async def _is_being_set_up(cluster: BackupContext, env: Env) -> bool:
         return False
     if cluster.now - datetime.fromisoformat(cluster.cluster.metadata.creation_timestamp) > SETUP_WAIT:
         return False
-    migrations = await list_for_cluster(env, "Migration", cluster.namespace, cluster.name)
-    is_migrated = all(condition_of(migration, "Ready").get("status") == "True" for migration in migrations)
-    return bool(cluster.open) or not is_migrated
+    if cluster.open or condition_of(cluster.cluster_object, "Ready").get("status") == "False":
+        return True
+    for kind in ("Migration", "Database"):  # A Database's extension can restart the instances.
+        for resource in await list_for_cluster(env, kind, cluster.namespace, cluster.name):
+            if condition_of(resource, "Ready").get("status") != "True":
+                return True
+    return False
 
 
 async def _interruption(schedule: MaintenanceSchedule, cluster: BackupContext, env: Env) -> Verdict | None:

@@ -23,13 +23,14 @@ from matriarch.controller.backup.status import file_count, restored_size
 from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.env import Env
 from matriarch.controller.jobs.template import job_template
+from matriarch.controller.schedule.first_drill import has_had_tables
 from matriarch.decide.backup.memory import restore_memory
 from matriarch.decide.backup.objectives import ARCHIVE_DELAY
 from matriarch.decide.backup.record import (
     BackupRecord,
 )
 from matriarch.decide.cluster.volume_size import LOGICAL_SPACE_FACTOR, PHYSICAL_SPACE_FACTOR, reached_size
-from matriarch.jobs.drill_spec import DrillQuery, DrillTask
+from matriarch.jobs.drill_spec import ALLOW_EMPTY_VARIABLE, DrillQuery, DrillTask
 from matriarch.jobs.kinds import kind_of
 from matriarch.jobs.spec import RecoveryTarget, VerifyTask
 from matriarch.kube.client import Object
@@ -71,6 +72,8 @@ def drill_templates(
     template = job_template(env, context, location, task, name=name, owner=owner, max_rate=drill.max_rate)
     if drill.timeout_seconds:
         template = replace(template, longest_deadline=None)
+    if not has_had_tables(context):
+        template = replace(template, variables={ALLOW_EMPTY_VARIABLE: "1"})
     if len(template.task) > TASK_LIMIT:
         raise Refused(
             f"spec.drill.queries make the Job's payload {len(template.task)} bytes long, and the limit is "

@@ -2,7 +2,7 @@
 
 A schedule's first backup starts as soon as the cluster runs, so it usually precedes the migrations and the data. The
 drill stays due until the new Backup has ended, which the Backup's own timeouts ensure. If that one fails or is empty
-too, the drill runs anyway and reports what it finds.
+too, the drill runs anyway. It accepts a database without tables unless the cluster is known to have had one.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from matriarch.controller.backup.context import BackupContext, is_base, is_finis
 from matriarch.decide.backup.record import (
     BackupRecord,
 )
-from matriarch.decide.objects import annotations_of, rfc3339
+from matriarch.decide.objects import annotations_of, rfc3339, status_of
 from matriarch.decide.topology.schedule import SCHEDULE_OF
 from matriarch.resources.backup import SCHEDULED_FOR
 
@@ -33,6 +33,17 @@ def awaited_backup(schedule: BackupSchedule, context: BackupContext) -> str | No
     if schedule.spec.suspend or is_members_copy or not base_backup.can_start(context):
         return None
     return name if _lacks_backup_with_data(schedule, context) else None
+
+
+def has_had_tables(context: BackupContext) -> bool:
+    """Return whether a backup or a drill has found a table, also in an earlier cluster of this name. Pure.
+
+    The evidence lasts: a schedule always keeps the record of its newest passed drill.
+    """
+    findings = [backup.status for backup in context.records]
+    for schedule in context.schedules:
+        findings += status_of(schedule).get("drills") or ()
+    return any(found.get("tables") for found in findings)
 
 
 def _lacks_backup_with_data(schedule: BackupSchedule, context: BackupContext) -> bool:
@@ -53,6 +64,7 @@ def _may_precede_data(backup: BackupRecord, schedule: BackupSchedule, context: B
     if is_base(context, backup):  # The drill replays the archived WAL.
         return False
     # A physical backup does not count its tables, so only a drill finds it empty.
-    found_empty = {drill.backup for drill in schedule.status.drills or () if drill.reason == Reason.EMPTY_BACKUP}
+    drills = schedule.status.drills or ()
+    found_empty = {drill.backup for drill in drills if drill.reason == Reason.EMPTY_BACKUP or drill.tables == 0}
     is_empty = backup.status.get("tables") == 0 or backup.name in found_empty
     return is_empty or _is_immediate(backup, schedule)

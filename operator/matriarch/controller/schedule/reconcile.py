@@ -225,9 +225,10 @@ def _facts(
 
 
 def _wants_first_backup(schedule: BackupSchedule, context: BackupContext) -> bool:
-    """Restored data gets its first backup from `base_backup`."""
-    is_topology = context.has_members or SCHEDULE_OF in schedule.metadata.labels
-    return schedule.spec.immediate is not False and not (is_topology or context.own or base_backup.is_missing(context))
+    """Restored data gets its first backup from `base_backup`, and a member from its parent's schedule."""
+    if schedule.spec.immediate is False or SCHEDULE_OF in schedule.metadata.labels:
+        return False
+    return not context.own and not base_backup.is_missing(context)
 
 
 def _cloned_at(context: BackupContext) -> datetime | None:
@@ -238,6 +239,8 @@ def _cloned_at(context: BackupContext) -> datetime | None:
 def _has_data(context: BackupContext) -> bool:
     if context.cluster is None or is_searching(context.cluster):
         return False
+    if context.has_members and condition_of(context.cluster_object, "Ready").get("status") != "True":
+        return False  # A backup would leave out the members that are still joining.
     # Another kind of source lacks the role for backups. The first one then waits for the promotion.
     replica = context.cluster.spec.replica
     if replica is not None and replica.enabled and replica.source.user not in (None, SOURCE_ROLE):

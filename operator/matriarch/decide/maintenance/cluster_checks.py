@@ -137,7 +137,7 @@ def plan_drills(schedules: Sequence[Object], request: str, annotation: str, acce
         is_recent = last and last["result"] == "Passed" and datetime.fromisoformat(last["finishedAt"]) > accept_since
         if last and (is_recent or (state.get("handled") == request and not state.get("active"))):
             records.append((name, last))
-        elif not status.get("lastSuccess") and last_request != request and not _drill_takes_backup(schedule):
+        elif not status.get("lastSuccess") and last_request != request and not _expects_backup(schedule):
             without_backup.append(name)
         else:
             waiting.append(name)
@@ -147,12 +147,15 @@ def plan_drills(schedules: Sequence[Object], request: str, annotation: str, acce
     return Drills(tuple(to_request), tuple(waiting), tuple(records), tuple(without_backup))
 
 
-def _drill_takes_backup(schedule: Object) -> bool:
-    """Return whether the schedule has never run, and would take its first backup for a drill."""
+def _expects_backup(schedule: Object) -> bool:
+    """Return whether the schedule is taking its first backup, or would take it for a drill."""
     if SCHEDULE_OF in labels_of(schedule):  # Only the parent's schedule takes backups.
         return False
     spec = schedule["spec"]
-    return not status_of(schedule).get("lastRun") and not spec.get("suspend") and spec.get("immediate") is not False
+    status = status_of(schedule)
+    if spec.get("suspend") or spec.get("immediate") is False:
+        return False
+    return not status.get("lastRun") or bool(status.get("active"))
 
 
 def drill_result(name: str, drills: Drills, *, dry_run: bool) -> TaskResult:

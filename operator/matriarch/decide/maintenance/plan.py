@@ -49,7 +49,7 @@ class ScheduleFacts:
     """Why the cluster cannot be maintained now."""
     restarts_pending: bool = False
     setup_pending: bool = False
-    """Whether the cluster is younger than SETUP_WAIT, and its first migrations or backups have not finished."""
+    """Whether the cluster is younger than SETUP_WAIT, and it, its schema or its first backups are not ready."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +77,7 @@ def plan_schedule(facts: ScheduleFacts) -> SchedulePlan:
     if facts.suspended or opening.end - facts.now < MIN_RUN_TIME or facts.last_window == opening.day or not tasks:
         return SchedulePlan(idle)
     if facts.setup_pending:
-        return SchedulePlan(Verdict.ready("WaitingForCluster", "Waiting for the new cluster's migrations and backups."))
+        return SchedulePlan(Verdict.ready("WaitingForCluster", "Waiting for the new cluster, its schema and backups."))
     if facts.restarts_pending and facts.now - opening.start < ROLLOUT_WAIT:
         return SchedulePlan(Verdict.ready("WaitingForCluster", "Waiting for the cluster's rolling update."))
     return _begin(Run(tasks=tasks, deadline=opening.end, day=opening.day))

@@ -20,7 +20,7 @@ from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.failed_checks import NO_EVIDENCE
 from matriarch.decide.public_errors import NO_FOREIGN_SERVERS
-from matriarch.jobs.drill_spec import Amcheck, DrillQuery
+from matriarch.jobs.drill_spec import Amcheck, DrillQuery, allows_empty
 from matriarch.postgres.sql import quote
 from matriarch.sql.reindex.databases import read_databases
 from matriarch.sql.server import Session
@@ -49,7 +49,7 @@ async def count_contents(temporary: TemporaryServer) -> ContentSummary:
         async with temporary.server.session(name, name="matriarch drill") as session:
             tables += len(await find_tables(session))
             is_shard |= await _is_citus_shard(session)
-    if tables == 0 and not is_shard:
+    if tables == 0 and not is_shard and not allows_empty():
         raise Corrupt(
             "The restored server has no user tables: the server was empty or had already lost its data when "
             "it was backed up. Check the cluster and its earlier backups.",

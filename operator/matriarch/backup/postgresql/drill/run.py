@@ -36,7 +36,7 @@ from matriarch.common.reasons import Reason
 from matriarch.common.scratch import require_scratch
 from matriarch.decide.backup.failed_checks import Depth
 from matriarch.decide.restore.pitr import LATEST, Route
-from matriarch.jobs.drill_spec import DrillResult, DrillTask
+from matriarch.jobs.drill_spec import DrillResult, DrillTask, allows_empty
 from matriarch.jobs.spec import JobSpec, RecoveryTarget, RestoreTask
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
 from matriarch.repository import failed_checks, manifest_reader, names
@@ -197,7 +197,7 @@ async def open_backup(store: Store, keys: tuple[Kek, ...], task: DrillTask) -> O
     )
     manifest_reader.require_engine(opened, sqlite=False)
     require_sound(opened, task.manifest_sha256)
-    if task.method == "logical" and opened.details.tables == 0:
+    if task.method == "logical" and opened.details.tables == 0 and not allows_empty():
         raise Corrupt(
             f"{opened.body.name} contains no tables: the server was empty or had already lost its data when "
             "it was backed up. Check the cluster and its earlier backups.",
