@@ -4287,6 +4287,9 @@ spec:
                         type: string
                       ready:
                         type: boolean
+                      plannedAbsence:
+                        description: Set while it is not ready because it is being created, restarted or removed.
+                        type: boolean
                       timeline:
                         format: int64
                         type: integer

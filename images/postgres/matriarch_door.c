@@ -8,7 +8,7 @@
  *
  * A gate file that is not empty rejects clients at once. kube-proxy may still route the write Service to a former
  * primary, and its clients must reconnect rather than wait and then read from a replica. The content "closed" means
- * that a Restore is replacing the data, so an immediate retry will not help.
+ * that a Restore is replacing the data or that the cluster hibernates, so an immediate retry will not help.
  *
  * The cluster's own roles bypass the gate, and so does postgres on the Unix socket. Over the network postgres waits
  * like any client, because it could read commits that may be undone. During a Restore it is admitted, because the
@@ -102,8 +102,8 @@ wait_at_door(Port *port, int status)
 		if (door == CLOSED)
 			ereport(FATAL,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),
-					 errmsg("a restore replaces the data of this cluster; clients can connect when it has finished"),
-					 errhint("Run kubectl get restores in the cluster's namespace to see its progress.")));
+					 errmsg("the operator has closed this cluster to clients, as requested"),
+					 errhint("Run matriarch status to see which operation is in progress.")));
 		if (door == REFUSES)
 			ereport(FATAL,
 					(errcode(ERRCODE_CANNOT_CONNECT_NOW),

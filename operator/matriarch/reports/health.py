@@ -26,7 +26,9 @@ class Assessment(Document, kw_only=True):
     recoverable_until: Annotated[
         str | None, "A restore with today's settings and key returns every write before this RFC 3339 time."
     ]
-    loss_seconds: Annotated[int | None, "The age of `recoverableUntil`. Null if no restore is known to work."]
+    loss_seconds: Annotated[
+        int | None, "The age of `recoverableUntil`, now or at hibernation. Null if no restore is known to work."
+    ]
     restore_proved_at: Annotated[str | None, "When a drill last passed."]
     problems: Annotated[tuple[Problem, ...], "Critical ones first."]
     advice: Annotated[tuple[Problem, ...], "Choices and settings to review, which are no problems."]

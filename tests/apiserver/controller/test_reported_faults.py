@@ -13,8 +13,9 @@ from matriarch.controller.database.status import report
 from matriarch.controller.maintenance.reconcile import reconcile_maintenance
 from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.queue import Key
+from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER, reconcile_cluster_roles
 from matriarch.controller.security import audit_cluster
-from matriarch.decide.database.plan import missing_table
+from matriarch.decide.database.plan import missing_table, stalled
 from matriarch.decide.database.report import Outcome
 from tests.apiserver.backup_world import status_and_reason
 from tests.apiserver.cluster_world import cluster_world
@@ -75,6 +76,27 @@ async def test_the_policies_of_a_refused_database_are_reported_until_it_is_delet
     await world.kube.delete("Database", world.namespace, "shop")
     await dependants.reconcile_dependants(world.key, world.env)
     assert await world.condition("TablesProtected") is None
+
+
+async def test_a_stalled_database_and_a_stalled_role_are_reported(cluster_world):
+    world = cluster_world
+    await world.create()
+    refused = stalled("extension hstore", "StatementFailed", "There is no update path.")
+    await report(world.env, await create(world, "Database"), Outcome(pending=[refused], complete=True))
+    await run_queued(world)
+    assert (await world.condition("DatabasesApplied"))["reason"] == "StatementFailed"
+    assert await doctor_checks(world, "migrations", "databases", exit_code=0) == ["warn"]
+
+    await create(world, "DatabaseRole", name="worker")
+    rival = {"metadata": {"name": "rival", "namespace": world.namespace}}
+    await world.kube.create({"kind": "DatabaseRole", **rival, "spec": {"cluster": "orders", "name": "worker"}})
+    await reconcile_cluster_roles(Key(ROLES_OF_CLUSTER, world.namespace, "orders"), world.env)
+    await run_queued(world)
+    assert (await world.condition("RolesApplied"))["reason"] == "Conflict"
+
+    await report(world.env, await world.get("Database", "shop"), Outcome(complete=True))
+    await run_queued(world)
+    assert await world.condition("DatabasesApplied") is None
 
 
 async def test_a_failed_task_is_reported_and_a_finding_only_warns(cluster_world):

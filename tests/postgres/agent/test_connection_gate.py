@@ -87,7 +87,7 @@ async def test_gate_closed_for_restore_rejects_logins_and_ends_sessions(one: Mem
     await one.server.following.disconnect_clients()
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
         await open_session.execute("COMMIT")
-    with pytest.raises(asyncpg.CannotConnectNowError, match="a restore replaces the data"):
+    with pytest.raises(asyncpg.CannotConnectNowError, match="closed this cluster to clients"):
         await _log_in(one, timeout=2)
     assert await one.value("SELECT 1") == 1, "the agent can still connect"
     await one.server.following.disconnect_clients()

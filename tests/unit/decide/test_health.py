@@ -10,6 +10,8 @@ from matriarch.decide.cluster.dependants import (
     migration_fault,
     protection_fault,
     search_fault,
+    stalled_database,
+    stalled_role,
 )
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.cluster import assess_cluster, member_backup_fault
@@ -101,6 +103,12 @@ def test_only_a_fault_of_the_data_or_its_backups_puts_it_at_risk(condition, is_a
         (drill_fault, resource("Restorable False QueryFailed"), "QueryFailed"),
         (drill_fault, resource("Restorable Unknown DrillOverdue"), "DrillOverdue"),
         (drill_fault, resource("Restorable Unknown NotDrilled"), None),
+        (stalled_database, resource("Stalled True ExtensionUnavailable"), "ExtensionUnavailable"),
+        (stalled_database, resource("Ready False ClusterNotReady"), None),
+        (stalled_database, resource("Stalled True DatabaseMissing"), None),
+        (stalled_database, resource("Stalled True InvalidSpec", "TablesProtected Unknown InvalidSpec"), None),
+        (stalled_role, resource("Stalled True SuperuserRefused"), "SuperuserRefused"),
+        (stalled_role, resource("Ready False WaitingForObjects"), None),
         (migration_fault, resource("Failed True MigrationFailed"), "MigrationFailed"),
         (migration_fault, resource("Ready False Deploying"), None),
         (search_fault, resource("Ready False ColumnMissing"), "ColumnMissing"),
@@ -149,3 +157,38 @@ def test_a_damaged_sqlite_file_is_one_problem():
     state = resource("Available False DatabaseCorrupt", instanceStatuses=[{"name": "orders-1", "ready": False}])
     state["spec"]["engine"] = "sqlite"
     assert [problem.reason for problem in assess_cluster(state, NOW).problems] == ["DatabaseCorrupt"]
+
+
+def changed_at(time, state):
+    for condition in state["status"]["conditions"]:
+        condition["lastTransitionTime"] = time
+    return state
+
+
+@pytest.mark.parametrize(
+    ("reason", "status", "since", "severity"),
+    [
+        ("Creating", {}, ARCHIVED, "warning"),
+        ("Creating", {}, BACKED_UP, "critical"),
+        ("Waking", {}, ARCHIVED, "warning"),
+        ("SwitchingOver", {}, ARCHIVED, "warning"),
+        ("Starting", {"rollout": {"holdingSince": ARCHIVED}}, ARCHIVED, "warning"),
+        ("Starting", {}, ARCHIVED, "critical"),
+        ("FailingOver", {"rollout": {"holdingSince": ARCHIVED}}, ARCHIVED, "critical"),
+    ],
+)
+def test_planned_work_without_a_primary_is_critical_only_if_it_lasts(reason, status, since, severity):
+    state = changed_at(since, resource(f"Ready False {reason}", f"Available False {reason}", **status))
+    assert assess_cluster(state, NOW).problems[0].severity == severity
+
+
+def test_only_an_unplanned_absence_of_an_instance_is_a_problem():
+    instances = [{"name": "orders-2", "state": "unreachable", "plannedAbsence": True}, {"name": "orders-3"}]
+    (problem,) = assess_cluster(resource("Ready True Any", instanceStatuses=instances), NOW).problems
+    assert (problem.severity, problem.reason) == ("critical", "NotReady")
+
+
+def test_the_possible_loss_of_a_hibernated_cluster_counts_its_archive_and_does_not_grow():
+    state = changed_at("2027-01-03T08:59:40Z", cluster("Hibernated True Hibernated"))
+    assessment = assess_cluster(state, NOW)
+    assert (assessment.recoverable_until, assessment.loss_seconds) == (ARCHIVED, 10)

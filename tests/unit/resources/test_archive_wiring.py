@@ -263,6 +263,7 @@ def test_unencrypted_archive_mounts_no_key() -> None:
     ("report", "status", "reason"),
     [
         (None, "Unknown", "NotStarted"),
+        (Archive(error="No data directory.", reason="NotStarted"), "Unknown", "NotStarted"),
         (Archive(), "True", "Archiving"),
         (Archive(pending=9, oldest_pending=59.0), "True", "Archiving"),
         (Archive(pending=9, oldest_pending=61.0), "False", "ArchiveBehind"),

@@ -28,6 +28,8 @@ class InstanceStatus(Model):
     state: Annotated[str, Field(max_length=32)] | None = None
     """starting, initializing, cloning, rewinding, running, fenced, waiting, hibernated or unreachable."""
     ready: bool | None = None
+    planned_absence: bool | None = None
+    """Set while it is not ready because it is being created, restarted or removed."""
     timeline: Int64 | None = None
     lsn: Annotated[str, Field(max_length=20)] | None = None
     """Last written (primary) or replayed (replica) LSN."""

@@ -24,6 +24,8 @@ _CHECK_BY_TYPE: Mapping[str, tuple[Area, str]] = {
     "Restorable": ("backups", "drill"),
     "MigrationsApplied": ("migrations", "logs"),
     "ImportHealthy": ("migrations", "import"),
+    "DatabasesApplied": ("migrations", "databases"),
+    "RolesApplied": ("migrations", "roles"),
     "TablesProtected": ("migrations", "protection"),
     "Maintained": ("performance", "maintenance"),
     "ScheduledJobsHeld": ("performance", "maintenance"),

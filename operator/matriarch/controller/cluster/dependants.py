@@ -21,6 +21,8 @@ from matriarch.decide.cluster.dependants import (
     missing_database,
     protection_fault,
     search_fault,
+    stalled_database,
+    stalled_role,
 )
 from matriarch.decide.conditions import Condition
 from matriarch.decide.objects import condition_of
@@ -34,7 +36,8 @@ MANAGER = "matriarch-dependants"
 INTERVAL = 30.0  # seconds
 
 _FAULTS = {
-    "Database": (missing_database, protection_fault),
+    "Database": (missing_database, stalled_database, protection_fault),
+    "DatabaseRole": (stalled_role,),
     "MaintenanceSchedule": (maintenance_fault,),
     "BackupSchedule": (drill_fault,),
     "Migration": (migration_fault,),

@@ -30,6 +30,7 @@ from matriarch.decide.cluster.conditions import cluster_conditions, possible_los
 from matriarch.decide.cluster.facts import ClusterSnapshot, Instance, SavedState
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
 from matriarch.decide.cluster.placement import spread_condition
+from matriarch.decide.cluster.planned_absence import is_absence_planned
 from matriarch.decide.cluster.progress import report_interval
 from matriarch.decide.cluster.storage_class import has_no_volumes
 from matriarch.decide.cluster.volume_growth import size_text
@@ -159,7 +160,7 @@ def desired_status(view: ClusterView, verdict: Verdict, memory: SavedState) -> O
         "architecture": cluster_architecture(view),
         "hibernation": _hibernation(memory),
         "selector": names.selector_text(blueprint.name),
-        "instanceStatuses": [_instance(i, view) for i in instances],
+        "instanceStatuses": [_instance(i, view, memory) for i in instances],
         "effective": _effective(view),
         "endpoints": _endpoints(view),
         "reportedAt": rfc3339(view.now),
@@ -310,18 +311,20 @@ def _endpoints(view: ClusterView) -> Object:
     )
 
 
-def _instance(instance: Instance, view: ClusterView) -> Object:
+def _instance(instance: Instance, view: ClusterView, memory: SavedState) -> Object:
     response = view.answers.get(instance.name) or {}
     lease = view.facts.lease
     stopped = view.facts.desired.hibernate and instance.pod is None
     voters = lease.voters if lease is not None else ()
     incarnation = response.get("incarnation")
     is_voter = any(voter.instance == instance.name and voter.incarnation == incarnation for voter in voters)
+    is_planned = not stopped and is_absence_planned(instance, memory, view.now)
     fields = {
         "name": instance.name,
         "role": response.get("role") or "none",
         "state": response.get("state") or ("hibernated" if stopped else "unreachable"),
         "ready": _is_pod_ready(instance),
+        "plannedAbsence": is_planned or None,
         "timeline": response.get("timeline"),
         "lsn": response.get("lsn"),
         "lagBytes": lag_bytes(view.facts, instance),

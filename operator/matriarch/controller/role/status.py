@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 
 from matriarch.api.role import DatabaseRole
+from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
 from matriarch.controller.role.credentials import SecretPlan
 from matriarch.controller.role.server import Outcome
@@ -60,9 +61,9 @@ async def report(env: Env, view: RoleView, now: datetime) -> None:
         desired.append(Condition(ConditionType.CONFLICT, "True", "Conflict", message))
     status |= common_status(view.resource, verdict.readiness, desired, now)
     status = {key: value for key, value in status.items() if value not in (None, [])}
-    if status == previous:
-        return
-    await apply_status(env, view.resource, status, if_same="uid")
+    if status != previous:
+        await apply_status(env, view.resource, status, if_same="uid")
+    dependants.notify(env, view.resource, status)
     if verdict.readiness is Readiness.STALLED and previous.get("phase") != Readiness.STALLED:
         await env.recorder.record(view.resource, verdict.reason, verdict.message, kind="Warning")
 

@@ -38,6 +38,8 @@ def condition(facts: ClusterSnapshot) -> Condition | None:
         message = "No instance reports on WAL archiving yet: it starts once the primary runs in an updated Pod."
         return Condition(ConditionType.ARCHIVING_WAL, "Unknown", "NotStarted", message)
     assert holder is not None
+    if archive.reason == "NotStarted":  # The archiver of a new cluster starts before initdb.
+        return Condition(ConditionType.ARCHIVING_WAL, "Unknown", "NotStarted", f"{holder.name} has no WAL yet.")
     if archive.error:
         message = (
             f"{holder.name} cannot archive its WAL: {archive.error.rstrip('.')}. "

@@ -30,6 +30,8 @@ _CLUSTER_IS_AWAITED = (
 
 REPEATED_TYPES = (
     "DatabasesPresent",
+    "DatabasesApplied",
+    "RolesApplied",
     "TablesProtected",
     "Maintained",
     "Restorable",
@@ -50,6 +52,24 @@ def missing_database(database: Object) -> Condition | None:
     if condition.get("reason") != DATABASE_MISSING:
         return None
     return _repeat(ConditionType.DATABASES_PRESENT, "Database", database, condition)
+
+
+def stalled_database(database: Object) -> Condition | None:
+    """Return why a Database cannot be applied, unless a more serious condition reports the same cause."""
+    condition = condition_of(database, "Stalled")
+    if condition.get("status") != "True":
+        return None
+    for fault in (missing_database(database), protection_fault(database)):
+        if fault is not None and fault.reason == condition["reason"]:
+            return None
+    return _repeat(ConditionType.DATABASES_APPLIED, "Database", database, condition)
+
+
+def stalled_role(role: Object) -> Condition | None:
+    condition = condition_of(role, "Stalled")
+    if condition.get("status") != "True":
+        return None
+    return _repeat(ConditionType.ROLES_APPLIED, "DatabaseRole", role, condition)
 
 
 def protection_fault(database: Object) -> Condition | None:

@@ -45,6 +45,7 @@ class HealthFacts:
     recoverable_until: datetime | None = None
     is_continuous: bool = False
     """Whether the changes between two backups are meant to be stored too."""
+    hibernated_at: datetime | None = None
     restore_proved_at: datetime | None = None
     store_checked_at: datetime | None = None
     """Set if nothing watches the store between two checks."""
@@ -56,7 +57,7 @@ def assess(facts: HealthFacts) -> Assessment:
     return Assessment(
         summary=f"{_describe_loss(facts)} {_describe_proof(facts)}{_describe_check(facts)}",
         recoverable_until=rfc3339(until),
-        loss_seconds=_age(until, facts.now) if until else None,
+        loss_seconds=_loss_seconds(facts, until) if until else None,
         restore_proved_at=rfc3339(facts.restore_proved_at),
         problems=tuple(problem for problem in found if problem.severity != "info"),
         advice=tuple(problem for problem in found if problem.severity == "info"),
@@ -115,8 +116,13 @@ def _describe_loss(facts: HealthFacts) -> str:
     if until is None:
         return "All data could be lost now: no backup is known to be restorable."
     source = "it is recoverable" if facts.is_continuous else "it has only backups, which are recoverable"
-    lost = _period(_age(until, facts.now))
+    lost = _period(_loss_seconds(facts, until))
     return f"Losing the database now would lose at most {lost} of writes: {source} up to {rfc3339(until)}."
+
+
+def _loss_seconds(facts: HealthFacts, until: datetime) -> int:
+    """A hibernated cluster takes no writes, so its possible loss does not grow."""
+    return _age(until, facts.hibernated_at or facts.now)
 
 
 def _describe_proof(facts: HealthFacts) -> str:

@@ -19,7 +19,11 @@ from matriarch.reports.health import Assessment
 
 NEXT_RUN_GRACE = timedelta(minutes=15)
 """How far the next scheduled run may be in the past. The operator advances it whenever it starts a run."""
+PLANNED_OUTAGE_TIMEOUT = timedelta(minutes=10)
+"""How long planned work may leave a cluster without a primary before that is critical."""
 
+_PLANNED_OUTAGES = ("Creating", "SearchingStore", "Waking", "SwitchingOver")
+_RESTARTS = ("Starting", "DoorClosed")
 _NOT_REPORTED = Condition(ConditionType.READY, "False", "NotReported", "The operator has not reported a state yet.")
 _MEMBER_BACKUP_TYPES = ("ArchivingWal", "WalContinuous", "StoreIntact")
 _NOT_CONTINUOUS = ("NotEnabled", "ArchiveGivenUp")
@@ -28,6 +32,8 @@ _NOT_CONTINUOUS = ("NotEnabled", "ArchiveGivenUp")
 def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
     backup = status_of(cluster).get("backup") or {}
     conditions = conditions_of(cluster) or [_NOT_REPORTED]
+    if _is_outage_planned(cluster, now):  # Ready has the same message, as a warning.
+        conditions = [condition for condition in conditions if condition.type != ConditionType.AVAILABLE]
     is_sqlite = cluster.get("spec", {}).get("engine") == "sqlite"  # Available describes its only instance.
     facts = HealthFacts(
         now=now,
@@ -41,6 +47,7 @@ def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
         cluster=cluster["metadata"]["name"],
         recoverable_until=recoverable_until(cluster),
         is_continuous=_is_continuous(cluster),
+        hibernated_at=_hibernated_at(cluster),
         restore_proved_at=parse_time(backup.get("restoreProvedAt")),
         store_checked_at=None if "bases" in backup else _last_check(backup),
     )
@@ -63,6 +70,8 @@ def nodes_of(cluster: Manifest) -> tuple[Node, ...]:
     delayed = {replica["instance"] for replica in replication.get("delayed") or ()}
     nodes = []
     for instance in status.get("instanceStatuses") or ():
+        if instance.get("plannedAbsence"):
+            continue
         fault = (instance.get("message") or instance.get("state") or "unknown").rstrip(".")
         node = Node(
             name=instance["name"],
@@ -75,6 +84,24 @@ def nodes_of(cluster: Manifest) -> tuple[Node, ...]:
         )
         nodes.append(node)
     return tuple(nodes)
+
+
+def _is_outage_planned(cluster: Manifest, now: datetime) -> bool:
+    """Return whether the cluster has no primary because of work that is still within its time."""
+    available = condition_of(cluster, "Available")
+    ready = condition_of(cluster, "Ready")
+    # A rollout restarts the only instance in place.
+    is_restart = available.get("reason") in _RESTARTS and "holdingSince" in status_of(cluster).get("rollout", {})
+    if available.get("reason") not in _PLANNED_OUTAGES and not is_restart:
+        return False
+    # Available has been False throughout a hibernation, and Ready throughout a rollout.
+    began = parse_time(max(available.get("lastTransitionTime", ""), ready.get("lastTransitionTime", "")) or None)
+    return began is not None and now - began < PLANNED_OUTAGE_TIMEOUT
+
+
+def _hibernated_at(cluster: Manifest) -> datetime | None:
+    hibernated = condition_of(cluster, "Hibernated")
+    return parse_time(hibernated.get("lastTransitionTime")) if hibernated.get("status") == "True" else None
 
 
 def _missed_run(next_run: datetime | None, now: datetime) -> Iterator[Condition]:
@@ -108,10 +135,10 @@ def _is_continuous(cluster: Manifest) -> bool:
     for kind in ("ArchivingWal", "Shipping"):
         if (condition := condition_of(cluster, kind)) and condition.get("reason") not in _NOT_CONTINUOUS:
             return True
-    # A cluster with members has neither condition.
     status = status_of(cluster)
+    has_no_such_condition = "topology" in status or bool(condition_of(cluster, "Hibernated"))
     backed_up_until = (status.get("backup") or {}).get("coveredUntil", "")
-    return "topology" in status and status.get("recoverableUntil", "") > backed_up_until
+    return has_no_such_condition and status.get("recoverableUntil", "") > backed_up_until
 
 
 def member_backup_fault(members: Iterable[Manifest]) -> Condition | None:

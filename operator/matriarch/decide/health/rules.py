@@ -70,10 +70,12 @@ RULES: Mapping[Type, Rule] = {
     Type.VOLUME_PRESSURE: Rule("storage", "warning", "Grow the volume.", "True"),
     Type.VOLUMES_EXPANDED: Rule("storage", "warning", "Read the PVC's events."),
     Type.MIGRATIONS_APPLIED: Rule("migrations", "critical", "Run `matriarch doctor migrations{name}`."),
+    Type.DATABASES_APPLIED: Rule("migrations", "warning", "Correct the Database, or what its message names."),
     Type.IMPORT_HEALTHY: Rule("migrations", "warning", "Read the Import's status."),
     Type.TABLES_PROTECTED: Rule(
         "security", "critical", "Correct the Database, or deploy the migration that it waits for."
     ),
+    Type.ROLES_APPLIED: Rule("security", "warning", "Correct the DatabaseRole, or what its message names."),
     Type.LOGINS_SUCCEED: Rule("security", "warning", "Find the client with `matriarch logs{name}`."),
     Type.OWN_CERTIFICATE: Rule("security", "warning", "Correct the Secret of spec.tls."),
     Type.MAINTAINED: Rule("maintenance", "critical", "Remove the cause, then run `matriarch maintain{name}`."),
