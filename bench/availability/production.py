@@ -35,7 +35,7 @@ class ProductionSample:
     def cluster(self) -> Cluster:
         return Cluster(Kubectl(self.kube_cluster.kubeconfig), self.namespace, "orders")
 
-    def apply(self) -> dict[str, Object]:
+    def apply(self, *, is_window_open: bool = False) -> dict[str, Object]:
         """Create the bucket, the Secrets and the sample's resources. Return the latter by kind."""
         manifests = {manifest["kind"]: manifest for manifest in yaml.safe_load_all(SAMPLE.read_text())}
         server = self.kube_cluster.s3()
@@ -44,10 +44,10 @@ class ProductionSample:
         store["prefix"] += f"-{time.time_ns()}"  # The cluster would otherwise restore an earlier run's data.
         del store["region"]
         server.make_bucket(store["bucket"])
-        manifests["MaintenanceSchedule"]["spec"]["window"] = maintenance_window(is_open=False)
+        manifests["MaintenanceSchedule"]["spec"]["window"] = maintenance_window(is_open=is_window_open)
         self.cluster.kubectl.apply(
             _secret("orders-s3", ACCESS_KEY_ID=server.access_key, SECRET_ACCESS_KEY=server.secret_key),
-            _secret("orders-encryption", key=base64.b64encode(os.urandom(32)).decode()),
+            _secret("orders-backup-key", key=base64.b64encode(os.urandom(32)).decode()),
             *manifests.values(),
             namespace=self.namespace,
         )

@@ -102,7 +102,7 @@ def deploy(kube_cluster: KubeCluster) -> Workload:
     s3.make_bucket(workload.bucket)
     kubectl.apply(
         _secret("orders-s3", ACCESS_KEY_ID=s3.access_key, SECRET_ACCESS_KEY=s3.secret_key),
-        _secret("orders-encryption", key=base64.b64encode(os.urandom(32)).decode()),
+        _secret("orders-backup-key", key=base64.b64encode(os.urandom(32)).decode()),
         *manifests(s3.endpoint, workload.bucket),
         namespace=NAMESPACE,
     )

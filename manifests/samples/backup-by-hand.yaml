@@ -6,3 +6,5 @@ metadata:
   name: orders-before-release
 spec:
   cluster: orders
+  # `physical` copies the files of an instance instead of dumping SQL, which is faster for a large database.
+  method: logical

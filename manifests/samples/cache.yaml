@@ -1,8 +1,8 @@
-# A database with a Valkey cache. The Secret cached-cache has REDIS_URL and ca.crt. See docs/advanced/search.md.
+# A database with a Valkey cache. The Secret orders-cache has REDIS_URL and ca.crt. See docs/advanced/search.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: cached
+  name: orders
 spec:
   version: "17"
   instances: 1

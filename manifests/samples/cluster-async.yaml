@@ -4,7 +4,7 @@
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: events
+  name: orders
 spec:
   version: "17"
   instances: 3

@@ -1,10 +1,10 @@
 # Physical backups read the instance's volume instead of a connection, which is faster and costs the instance no CPU.
 # The storage must allow a second Pod on the same node to mount the volume read-only.
-# First create the Secret warehouse-backup-key, as in docs/backup/stores.md, "Encryption".
+# First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: warehouse
+  name: orders
 spec:
   version: "17"
   instances: 3

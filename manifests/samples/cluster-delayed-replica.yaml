@@ -3,13 +3,13 @@
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: careful
+  name: orders
 spec:
   version: "17"
   instances: 4
   replication:
     delayed:
-      - instance: careful-4
+      - instance: orders-4
         delaySeconds: 3600
   storage:
     size: 50Gi

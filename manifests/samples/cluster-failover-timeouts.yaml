@@ -2,7 +2,7 @@
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: tolerant
+  name: orders
 spec:
   version: "17"
   instances: 3

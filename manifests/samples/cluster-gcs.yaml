@@ -14,7 +14,7 @@ spec:
     stores:
       - name: google
         gcs:
-          bucket: acme-backups
+          bucket: example-backups
           prefix: databases
           credentials:
             secretName: orders-gcs

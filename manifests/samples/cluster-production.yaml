@@ -35,8 +35,6 @@ spec:
     parameters:
       idle_transaction_timeout: 600
   bootstrap:
-    database: orders
-    owner: orders
     # If this cluster is ever lost, applying this file again restores it from the store. Change this to Required after
     # the first backup, so that a wrong bucket or prefix can never give an empty database.
     fromStore: IfPresent
@@ -51,7 +49,7 @@ spec:
     # Allows point-in-time recovery from two weeks ago up to the last minute.
     walArchive: {store: s3, recoveryWindowDays: 14}
     encryption:
-      keySecret: {name: orders-encryption, key: key}
+      keySecret: {name: orders-backup-key, key: key}
   # Keep the volumes, credentials and keys if this resource is deleted by mistake or by a GitOps tool.
   deletionPolicy: Retain
 ---

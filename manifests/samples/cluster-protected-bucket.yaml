@@ -2,11 +2,11 @@
 # retention and WAL expiry Jobs get credentials that can delete. The bucket must have been created with object lock.
 # Lock objects for longer than retention keeps them, and add a lifecycle rule for noncurrent versions. See
 # docs/backup/stores.md, "S3 permissions", for what each identity needs.
-# First create the Secret ledger-backup-key, as in docs/backup/stores.md, "Encryption".
+# First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: ledger
+  name: orders
 spec:
   version: "17"
   instances: 3
@@ -19,15 +19,15 @@ spec:
           bucket: backups-locked
           region: eu-central-1
           credentials:
-            secretName: ledger-s3-write
+            secretName: orders-s3-write
           deleteCredentials:
-            secretName: ledger-s3-delete
+            secretName: orders-s3-delete
           objectLock:
             mode: Compliance
             days: 45
           # Only if the bucket's policy requires encryption headers.
           serverSideEncryption:
-            kmsKeyId: alias/ledger-backups
+            kmsKeyId: alias/orders-backups
     walArchive:
       store: main
       recoveryWindowDays: 30

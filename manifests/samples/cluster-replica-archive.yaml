@@ -14,10 +14,11 @@ spec:
     source:
       archive:
         s3:
-          bucket: acme-backups
+          bucket: example-backups
+          prefix: postgresql
           region: eu-central-1
           credentials:
-            secretName: s3-backups
+            secretName: orders-s3
         cluster: prod/orders-7412345678901234567
         keySecret:
           name: orders-backup-key

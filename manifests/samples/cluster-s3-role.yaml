@@ -16,7 +16,7 @@ spec:
     stores:
       - name: offsite
         s3:
-          bucket: acme-backups
+          bucket: example-backups
           region: eu-central-1
     walArchive:
       store: offsite

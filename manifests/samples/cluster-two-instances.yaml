@@ -3,7 +3,7 @@
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: pair
+  name: orders
 spec:
   version: "17"
   instances: 2

@@ -1,4 +1,5 @@
-# A second database in the cluster `orders`, with a schema, extensions and SQL that runs once.
+# A second database in the cluster `orders`, with a schema, extensions and SQL that runs once. It belongs to the
+# application's role unless you set `owner`.
 #   kubectl wait --for=condition=Ready mdb/catalog
 apiVersion: matriarch.dev/v1alpha1
 kind: Database
@@ -6,7 +7,6 @@ metadata:
   name: catalog
 spec:
   cluster: orders
-  owner: app
   locale: de-DE
   localeProvider: icu
   schemas: [{name: search}]

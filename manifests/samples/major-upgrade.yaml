@@ -1,11 +1,11 @@
 # An in-place upgrade to PostgreSQL 18. Apply this file, and when the cluster is ready:
-#   kubectl patch dbc inventory --type merge -p '{"spec": {"version": "18"}}'
+#   kubectl patch dbc orders --type merge -p '{"spec": {"version": "18"}}'
 # See docs/cluster/versions.md. The credentials are in secret-s3.yaml.
-# First create the Secret inventory-backup-key, as in docs/backup/stores.md, "Encryption".
+# First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: inventory
+  name: orders
 spec:
   version: "17"
   instances: 3
@@ -15,7 +15,7 @@ spec:
     stores:
       - name: main
         s3:
-          bucket: backups
+          bucket: example-backups
           region: eu-central-1
           credentials:
             secretName: orders-s3

@@ -18,6 +18,6 @@ spec:
     jit: off
     random_page_cost: 1.1
     # The image includes auth_delay, auto_explain, passwordcheck, pg_prewarm, pg_qualstats, pg_stat_statements and
-    # pgaudit.
+    # pgaudit. For another library, set spec.image to one that is built with it, as by PACKAGES=postgresql-17-squeeze.
     shared_preload_libraries: pg_stat_statements, pgaudit
     pgaudit.log: ddl

@@ -11,10 +11,10 @@ spec:
         bucket: backups-locked
         region: eu-central-1
         credentials:
-          secretName: ledger-s3-read
-      cluster: prod/ledger-7412345678901234567
+          secretName: orders-s3-read
+      cluster: prod/orders-7412345678901234567
       keySecret:
-        name: ledger-backup-key
+        name: orders-backup-key
       asOf: "2026-03-01T14:05:00Z"
   target:
-    cluster: ledger-restored # one instance, no backups; see `overrides` in restore-from-store.yaml
+    cluster: orders-restored # one instance, no backups; see `overrides` in restore-from-store.yaml

@@ -1,22 +1,22 @@
-# In-place point-in-time recovery of a whole cluster (cluster-wal-archive.yaml with schedule-physical.yaml). It restores
+# In-place point-in-time recovery of a whole cluster (cluster-production.yaml). It restores
 # the schedule's newest physical backup before the recovery target, then replays archived WAL. The cluster is stopped
 # until the restore ends.
 # A physical safety backup is taken first. The replaced data stays on the primary's volume, which needs space for both
 # copies. Delete it when you no longer need it:
-#   kubectl annotate dbc ledger matriarch.dev/forget-replaced=<uid of this Restore>
+#   kubectl annotate dbc orders matriarch.dev/forget-replaced=<uid of this Restore>
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
-  name: ledger-back-to-two
+  name: orders-back-to-two
 spec:
   source:
     schedule:
-      name: ledger-weekly
-  # Recover all commits up to and including this time. Without a target, recovery stops at the end of the backup.
+      name: orders-nightly
+  # Recover all commits up to and including this time. Without a target, the latest data is restored.
   recoveryTarget:
     time: "2026-03-01T14:05:00Z"
   target:
-    cluster: ledger
+    cluster: orders
   inPlace:
     # Repeat the cluster's name to confirm that its data will be replaced.
-    confirm: ledger
+    confirm: orders

@@ -1,5 +1,5 @@
 # Put two tables, as they were at a point in time, beside the live ones. The application keeps running.
-# The source is cluster-wal-archive.yaml with schedule-physical.yaml. Without recoveryTarget, any backup works.
+# The source is cluster-production.yaml. Without recoveryTarget, any backup works.
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
@@ -7,11 +7,11 @@ metadata:
 spec:
   source:
     schedule:
-      name: ledger-weekly
+      name: orders-nightly
   recoveryTarget:
     time: "2026-03-01T14:05:00Z"
   target:
-    cluster: ledger
+    cluster: orders
   database: app
   tables:
     names: [Invoice, billing.payment]

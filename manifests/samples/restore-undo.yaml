@@ -1,4 +1,4 @@
-# Preview the undo of one transaction. `matriarch undo ledger` creates such Restores, and also shows the rows.
+# Preview the undo of one transaction. `matriarch undo orders` creates such Restores, and also shows the rows.
 apiVersion: matriarch.dev/v1alpha1
 kind: Restore
 metadata:
@@ -7,11 +7,11 @@ spec:
   # Any physical backup beside the WAL archive. The Job chooses one from before the transaction.
   source:
     schedule:
-      name: ledger-weekly
+      name: orders-nightly
   target:
-    cluster: ledger
+    cluster: orders
   undo:
     transaction: "48213"
     # For a span of time, set since, until, tables and `all: true` instead.
     # To revert, add this to a new Restore:
-    # confirm: ledger
+    # confirm: orders

@@ -1,4 +1,6 @@
 # Roles for the cluster `orders`. Each gets a Secret <name>-credentials. See docs/cluster/roles.md.
+# The role `billing` waits for its table, and for its password:
+#   kubectl create secret generic billing-password --from-file=password=FILE
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseRole
 metadata:

@@ -4,7 +4,7 @@
 apiVersion: v1
 kind: Secret
 metadata:
-  name: orders-encryption
+  name: orders-backup-key
 stringData:
   key: fill-in-the-output-of-openssl-rand-base64-32
 ---

@@ -1,9 +1,9 @@
 # A SQLite database whose changes reach S3 within ten seconds, encrypted. See docs/local/sqlite.md.
-# First create the Secret journal-backup-key, as in docs/backup/stores.md, "Encryption".
+# First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:
-  name: journal
+  name: orders
 spec:
   engine: sqlite
   storage:
@@ -16,7 +16,7 @@ spec:
         s3:
           bucket: example-backups
           credentials:
-            secretName: s3-credentials
+            secretName: orders-s3
     shipping:
       method: pages
       recoveryWindowDays: 7
@@ -24,7 +24,7 @@ spec:
 apiVersion: matriarch.dev/v1alpha1
 kind: BackupSchedule
 metadata:
-  name: journal-nightly
+  name: orders-nightly
 spec:
-  cluster: journal
+  cluster: orders
   cron: 0 2 * * *

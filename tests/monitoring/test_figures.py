@@ -283,7 +283,7 @@ def _drills(*, healthy: bool) -> Object:
 
 
 def _resource() -> Object:
-    found: Object = yaml.safe_load((PROJECT / "manifests/samples/cluster-wal-archive.yaml").read_text())
+    found: Object = yaml.safe_load((PROJECT / "manifests/samples/cluster-gcs.yaml").read_text())
     found["spec"]["objectives"] = {"rpo": "user-data", "rto": "important"}
     return found
 

@@ -46,7 +46,7 @@ def cluster(garage, kubectl, namespace):
     manifests["MaintenanceSchedule"]["spec"]["window"] = maintenance_window(is_open=False)
     secrets = {
         "orders-s3": {"ACCESS_KEY_ID": garage.access_key, "SECRET_ACCESS_KEY": garage.secret_key},
-        "orders-encryption": {"key": base64.b64encode(os.urandom(32)).decode()},
+        "orders-backup-key": {"key": base64.b64encode(os.urandom(32)).decode()},
     }
     for name, data in secrets.items():
         secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}

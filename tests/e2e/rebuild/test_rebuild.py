@@ -39,7 +39,7 @@ def sample_manifests(s3):
     access = {"ACCESS_KEY_ID": s3.access_key, "SECRET_ACCESS_KEY": s3.secret_key}
     return [
         core_object("Secret", "orders-s3", stringData=access),
-        core_object("Secret", "orders-encryption", stringData={"key": base64.b64encode(os.urandom(32)).decode()}),
+        core_object("Secret", "orders-backup-key", stringData={"key": base64.b64encode(os.urandom(32)).decode()}),
         *manifests.values(),
     ]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
@@ -81,6 +82,21 @@ def test_restore_samples_refer_to_existing_samples() -> None:
     for key, kind in kinds.items():
         referenced |= {(kind, source[key]["name"]) for source in sources if key in source}
     assert referenced <= defined
+
+
+def test_samples_share_their_clusters_and_owner() -> None:
+    objects = [obj for path in SAMPLES for obj in _objects(path) if obj["kind"] in MODELS]
+    clusters = [obj for obj in objects if obj["kind"] == "DatabaseCluster"]
+    referenced = {obj["spec"]["cluster"] for obj in objects if "cluster" in obj["spec"]}
+    assert referenced == {"orders", "orders-v18", "codepal"} <= {cluster["metadata"]["name"] for cluster in clusters}
+    for cluster in clusters:
+        assert {"database", "owner"}.isdisjoint(cluster["spec"].get("bootstrap", {}))
+
+
+def test_samples_mention_only_existing_samples() -> None:
+    for path in SAMPLES:
+        mentioned = re.findall(r"(?<![\w/-])[\w-]+\.yaml", path.read_text(encoding="utf-8"))
+        assert set(mentioned) <= {sample.name for sample in SAMPLES}, path.name
 
 
 def test_every_kind_has_a_sample() -> None:
