@@ -259,7 +259,9 @@ def _cluster_gauges(name: str, *, healthy: bool) -> dict[str, float]:
         "status": {"phase": "Complete", "startedAt": rfc3339(ended), "finishedAt": rfc3339(ended), **location},
     }
     backup_condition = ("True", "BackedUp") if healthy else ("False", "Overdue")
-    found = metrics_backup.backup_gauges(status, summary, [backup], backup_condition, NOW, key_gone=not healthy)
+    found = metrics_backup.backup_gauges(
+        status, summary, [backup], backup_condition, NOW, key_gone=not healthy, recovery_point=ended
+    )
     return {**found, **objectives.evaluate_objectives(_backup_context(name, status, backup, healthy=healthy)).figures}
 
 

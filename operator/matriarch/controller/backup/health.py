@@ -119,6 +119,7 @@ async def report(env: Env, context: BackupContext) -> None:
     if (bases := archive_bases.find(context)) is not None:
         summary["bases"] = bases
     current_status = status_of(cluster)
+    until = recoverable_until(_as_reported(cluster, summary, desired))
     METRICS.clusters[context.namespace, context.name] = {
         **backup_gauges(
             current_status,
@@ -127,15 +128,13 @@ async def report(env: Env, context: BackupContext) -> None:
             (healthy.status, healthy.reason),
             context.now,
             key_gone=gone is not None if encryption_key.needs(context.backups) or gone else None,
+            recovery_point=None if context.hibernates else until,
         ),
         **aims.figures,
     }
     gauges = METRICS.clusters[context.namespace, context.name]
-    until = recoverable_until(_as_reported(cluster, summary, desired))
     if context.hibernates:  # no backup is due, so the age of the last one must not raise an alert
         gauges.pop("matriarch_backup_last_success_timestamp_seconds", None)
-    elif until is not None:
-        gauges["matriarch_rpo_exposure_seconds"] = max((context.now - until).total_seconds(), 0.0)
     try:
         if not await report_part(env, cluster, MANAGER, TYPES, desired, backup=summary, objectives=aims.status):
             return

@@ -21,6 +21,7 @@ def backup_gauges(
     now: datetime | None = None,
     *,
     key_gone: bool | None = None,
+    recovery_point: datetime | None = None,
 ) -> dict[str, float]:
     """Return the gauges by metric name.
 
@@ -43,6 +44,8 @@ def backup_gauges(
         gauges["matriarch_backup_unhealthy"] = float(health_status == "False")
     if key_gone is not None:
         gauges["matriarch_backup_key_gone"] = float(key_gone)
+    if recovery_point is not None and now is not None:
+        gauges["matriarch_rpo_exposure_seconds"] = max((now - recovery_point).total_seconds(), 0.0)
     gauges |= archive_gauges(status) | _stores(summary.get("stores") or (), now)
     if current_gap(status, summary.get("bases")) is not None:
         gauges["matriarch_wal_archive_gap"] = 1.0
