@@ -27,6 +27,7 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.loop import Loop
 from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.primary import leadership
+from matriarch.agent.primary.passwords import MountedPasswords
 from matriarch.agent.replica_cluster import role_changes
 from matriarch.agent.standby import follow
 from matriarch.agent.state import ConfigRead
@@ -274,7 +275,7 @@ class Site:
 @asynccontextmanager
 async def two_sites(box: Box, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[tuple[Site, Site]]:
     """Yield two stopped sites, each configured as the other's source. `home` has a table `t`; `away` has no data."""
-    monkeypatch.setattr(leadership, "_secret", lambda name, *_: "secret" if name == "app" else None)
+    monkeypatch.setattr(leadership, "read_passwords", lambda _: MountedPasswords("app", "secret", None, None))
     real_settings = settings.server_settings
 
     def local_settings(instance: Instance, names: str, *, gate: GateMode) -> ServerSettings:

@@ -127,6 +127,7 @@ class ReplicaConfig:
     token: str = ""
     forced: bool = False
     archive: ArchiveSettings | None = None
+    gives_owner_password: bool = False  # `spec.passwords.owner` is set
 
     @property
     def name(self) -> str:
@@ -167,6 +168,7 @@ class ReplicaConfig:
             secret=str(doc.get("secret") or ""),
             token=str(doc.get("promotion_token") or ""),
             forced=doc.get("promotion") == "forced",
+            gives_owner_password=bool(doc.get("gives_owner_password")),
             archive=ArchiveSettings.parse(doc.get("archive")),
         )
 

@@ -130,6 +130,7 @@ class PrimaryState:
     failed_duties: dict[str, str] = field(default_factory=dict)  # duty → its error, also on a designated primary
     sync_commit_warnings: tuple[str, ...] = ()  # status warnings about commits that do not wait for replicas
     bootstrap_warnings: tuple[str, ...] = ()  # status warnings about objects that were possibly created by mistake
+    password_record: str = ""  # for the application's Secret, after a promotion; see `primary/passwords.py`
     xid_age_warnings: tuple[str, ...] = ()  # status warnings about databases that need a vacuum or a reindex
     site_slot_warnings: tuple[str, ...] = ()  # status warnings about WAL that is not kept for a replica cluster
 

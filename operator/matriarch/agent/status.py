@@ -11,12 +11,14 @@ from matriarch import __version__
 from matriarch.agent.clock import SECOND, boottime
 from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import ServerStatus, WalSender
+from matriarch.agent.primary.passwords import OUTDATED_WARNING
 from matriarch.agent.replica_cluster.wal_retention import site_positions
 from matriarch.agent.standby import unused_slots
 from matriarch.common.architecture import node_architecture
 from matriarch.common.errors import MatriarchError
 from matriarch.decide.ha.lease_codec import encode
 from matriarch.decide.ha.member import Member
+from matriarch.decide.role.promotion import OUTDATED
 from matriarch.postgres.conninfo import STREAM_ROLE
 from matriarch.postgres.lsn import format_lsn
 
@@ -59,6 +61,8 @@ async def instance_status(instance: Instance) -> dict[str, Any]:
     }
     if instance.report.site and instance.is_holder:
         document["site"] = instance.report.site
+    if role == "primary" and instance.primary.password_record:
+        document["password_record"] = instance.primary.password_record
     document["logical_slots"] = await _logical(instance) if server is not None else []
     document["warnings"] = await _warnings(instance, role)
     return document
@@ -188,6 +192,8 @@ async def _warnings(instance: Instance, role: str) -> list[str]:
         warnings += await _slot_warnings(instance)
     if role == "primary":
         warnings += instance.primary.bootstrap_warnings
+        if instance.primary.password_record == OUTDATED:
+            warnings.append(OUTDATED_WARNING)
         warnings += instance.primary.sync_commit_warnings
         warnings += instance.primary.xid_age_warnings
         warnings += instance.primary.site_slot_warnings

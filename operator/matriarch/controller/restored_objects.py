@@ -12,13 +12,12 @@ from collections.abc import Iterable
 from matriarch.controller.env import Env
 from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
-from matriarch.controller.role import credentials as role_credentials
 from matriarch.decide.objects import Manifest, annotations_of, labels_of
 from matriarch.decide.topology.members import COORDINATOR
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.listing import list_if_installed
-from matriarch.resources import names, restored, topology
+from matriarch.resources import names, restored, role_secret, topology
 from matriarch.resources.members import PARENT_LABEL
 
 log = logging.getLogger(__name__)
@@ -73,11 +72,11 @@ async def _belongs_to_local_cluster(secret: Object, env: Env) -> bool:
     if cluster := labels.get(names.CLUSTER_LABEL):
         generated = (*names.both_names(names.app_secret(cluster)), *names.both_names(names.superuser_secret(cluster)))
         return secret["metadata"]["name"] in generated and await _has_volumes(namespace, cluster, env)
-    if not (cluster := labels.get(role_credentials.CLUSTER_LABEL)):
+    if not (cluster := labels.get(role_secret.ROLE_OF)):
         return False
     if await env.kube.get("DatabaseCluster", namespace, cluster) is None:
         return await _has_volumes(namespace, cluster, env)
-    login = annotations_of(secret).get(role_credentials.ROLE)
+    login = annotations_of(secret).get(role_secret.ROLE)
     roles = await list_if_installed(env.kube, "DatabaseRole", namespace)
     return any((role["spec"]["cluster"], role["spec"]["name"]) == (cluster, login) for role in roles)
 

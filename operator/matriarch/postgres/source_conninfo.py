@@ -101,3 +101,8 @@ def _keys(folder: str, present: Collection[str]) -> dict[str, str]:
     if "password" in present:
         parameters["passfile"] = f"{folder}/{PASS_FILE}"
     return parameters
+
+
+def is_external(user: str | None) -> bool:
+    """Return whether a source with this replication role is not a Matriarch cluster, which admits only its own."""
+    return user not in (None, SOURCE_ROLE)

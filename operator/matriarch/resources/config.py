@@ -87,6 +87,8 @@ def config(
             "promotion_token": defaults.replica.token,
             "promotion": "forced" if defaults.replica.forced else None,
         }
+        if b.cluster.spec.passwords is not None and b.cluster.spec.passwords.owner is not None:
+            document["replica"]["gives_owner_password"] = True
         if (followed := archive.source_document(b)) is not None:
             document["replica"]["archive"] = followed
     forget = {uid.strip() for uid in meta.annotations.get(FORGET_REPLACED, "").split(",")} - {""}

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from matriarch.common import pki
 from matriarch.decide.objects import secret_data
 from matriarch.postgres.conninfo import pgpass_field
 from matriarch.resources import names
-from matriarch.resources.blueprint import Blueprint, Object
+
+if TYPE_CHECKING:  # The command uses this module, and is installed without pydantic.
+    from matriarch.resources.blueprint import Blueprint, Object
 
 # Detect a silently failed server: 2 s to connect, and 2 s for unacknowledged data.
 _TRANSPORT = {

@@ -3,16 +3,20 @@
 import contextlib
 
 import asyncpg
+import pytest
 
 from bench.security.overhead import CATALOG_VERSIONS
 from matriarch.common import pki
 from matriarch.common.errors import Unavailable
+from matriarch.controller import sql
 from matriarch.controller.queue import Key
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER, reconcile_cluster_roles
+from matriarch.resources import secrets
 from matriarch.sql.sessions import SETTINGS
 from tests.apiserver.backup_world import event_reasons, status_and_reason
 
 READY = ("True", "Applied")
+DAY = 86_400
 
 
 class Roles:
@@ -88,3 +92,13 @@ def connect_to(server):
             await connection.close()
 
     return connect
+
+
+@pytest.fixture
+async def roles(world, box, monkeypatch):
+    server = await box.primary()
+    monkeypatch.setattr(sql, "connect", connect_to(server))
+    await world.create_cluster(stores=[])
+    data = secrets.credential_data("orders", world.namespace, secrets.Login("app", "secret", "app"), "CA", ["rw"])
+    await world.create("Secret", "orders-app", data=data, metadata={"labels": {"matriarch.dev/cluster": "orders"}})
+    return Roles(world, server)

@@ -6,29 +6,15 @@ import subprocess
 import asyncpg
 import pytest
 
-from matriarch.controller import sql
 from matriarch.postgres.sql import quote
-from matriarch.resources import secrets
 from tests.apiserver.backup_world import ControllerCrash, status_and_reason
-from tests.apiserver.roles.roles_world import READY, Roles, connect_to
+from tests.apiserver.roles.roles_world import DAY, READY, roles
 from tests.postgres.conftest import box, pg_rootfs, pg_template
 from tests.specs.api_manifests import REPLICA
 
-__all__ = ["box", "pg_rootfs", "pg_template"]
+__all__ = ["box", "pg_rootfs", "pg_template", "roles"]
 
 pytestmark = pytest.mark.timeout(240)
-
-DAY = 86_400
-
-
-@pytest.fixture
-async def roles(world, box, monkeypatch):
-    server = await box.primary()
-    monkeypatch.setattr(sql, "connect", connect_to(server))
-    await world.create_cluster(stores=[])
-    data = secrets.credential_data("orders", world.namespace, secrets.Login("app", "secret", "app"), "CA", ["rw"])
-    await world.create("Secret", "orders-app", data=data, metadata={"labels": {"matriarch.dev/cluster": "orders"}})
-    return Roles(world, server)
 
 
 @pytest.mark.core

@@ -100,7 +100,6 @@ class Repository:
 
 
 def _reader(name: str, database: str) -> list[Object]:
-    """A generated password would differ between the sites, and change with each switchover."""
     password = {"secretKeyRef": {"name": f"{name}-password"}}
     role = _of_orders("DatabaseRole", name, name=name, preset="read-only", database=database, password=password)
     return [_secret(f"{name}-password", password=f"the-password-of-{name}"), role]

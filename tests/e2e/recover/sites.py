@@ -60,3 +60,11 @@ def copy_secret(source: Cluster, name: str, to: Cluster, new_name: str) -> None:
     found = wait(f"Secret {name}", lambda: source.kubectl.get("secret", name, source.namespace), timeout=90)
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": new_name}, "data": found["data"]}
     to.kubectl.apply(secret, namespace=to.namespace)
+
+
+def copy_password(source: Cluster, to: Cluster) -> None:
+    """Make the Secret of a replica cluster work after a promotion without `site switchover`."""
+    password = source.credentials()["password"]
+    change = json.dumps({"stringData": {"password": password}})
+    to.kubectl.run("patch", "secret", f"{to.name}-app", "-n", to.namespace, "-p", change)
+    wait("the password in the URI", lambda: password in to.credentials()["uri"], timeout=90)

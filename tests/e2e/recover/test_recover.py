@@ -25,6 +25,7 @@ from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import PodShell, condition_of, wait_condition
+from tests.e2e.recover.sites import copy_password
 from tests.e2e.sqlite_cluster.application import NOTES, QUERY, create_sqlite_cluster
 
 pytestmark = pytest.mark.timeout(420)
@@ -308,6 +309,7 @@ def test_site_promotes_the_replica_cluster_only_after_its_source_is_lost(shop: S
     follows = {"host": f"{source.name}-rw.{namespace}.svc", "secret": {"name": f"{source.name}-replica-tls"}}
     standby.apply(instances=1, replica={"enabled": True, "source": follows})
     standby.wait_ready()
+    copy_password(source, standby)
     assert "[SourceAlive]" in run(standby, "site", "--yes", code=1)[1]
     source.database().execute("INSERT INTO orders (note) VALUES ('last')")
     rows = PodShell(standby, "standby-1")

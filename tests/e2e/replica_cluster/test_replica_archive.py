@@ -11,6 +11,7 @@ from dev.clients.product import Cluster, one_shot, resource, s3_store
 from dev.clusters import cluster as dev_cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import PodShell, wait_archived, wait_condition
+from tests.e2e.recover.sites import copy_password
 
 pytestmark = [pytest.mark.timeout(1500), pytest.mark.beside]
 
@@ -71,6 +72,8 @@ def test_replica_cluster_follows_the_archive_alone_and_is_promoted(
             timeout=180,
             show=replica_cluster.describe,
         )
+
+    copy_password(source, replica_cluster)
 
     # The source is lost before the replica cluster has read its last archived WAL.
     source.database().execute("INSERT INTO t VALUES (2001)")

@@ -13,6 +13,7 @@ from dev.clients.product import Cluster
 from tests.e2e.fixtures import Operator
 from tests.e2e.inside import PodShell, condition_of, wait_condition
 from tests.e2e.operations import endpoint_addresses
+from tests.e2e.recover.sites import copy_password
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -69,6 +70,7 @@ def sites(kubectl: Kubectl, namespace: str) -> tuple[Cluster, Cluster]:
     home.database().execute("CREATE TABLE t (i int)")
     away.apply(instances=2, replica=replica_spec("home", namespace, enabled=True))
     away.wait_ready(timeout=240)
+    copy_password(home, away)
     return home, away
 
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
 from matriarch.agent.election.takeover import take_over
-from matriarch.agent.primary import leadership
+from matriarch.agent.primary import leadership, passwords
 from matriarch.common.errors import Refused
 from matriarch.decide.ha import takeover
 from matriarch.decide.ha.member import Member as Named
@@ -47,10 +48,17 @@ async def test_volume_under_new_claim_becomes_primary_only_after_manual_takeover
         await home.member.sql("INSERT INTO t VALUES (2)")
 
 
-async def test_changed_passwords_are_applied_to_running_primary(box: Box, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_changed_passwords_are_applied_to_running_primary(
+    box: Box, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def mount(secret: str, password: str) -> None:
+        (tmp_path / secret).mkdir(exist_ok=True)
+        (tmp_path / secret / "password").write_text(password)
+
     async with two_sites(box, monkeypatch) as (home, _):
-        mounted: dict[str, str] = {"app": "one"}
-        monkeypatch.setattr(leadership, "_secret", mounted.get)
+        mount("app", "one")
+        monkeypatch.setattr(passwords, "MOUNTS", tmp_path)
+        monkeypatch.setattr(leadership, "read_passwords", passwords.read_passwords)
         monkeypatch.setattr(leadership, "PASSWORDS_INTERVAL", 0.2)
         await home.start()
         await home.wait_primary()
@@ -63,10 +71,11 @@ async def test_changed_passwords_are_applied_to_running_primary(box: Box, monkey
 
         await eventually(lambda: has_password("app", "one"), "the first password")
         assert await verifier("postgres") is None
-        mounted.clear()  # as while the Secret is being recreated
+        (tmp_path / "app/password").unlink()  # as while the Secret is being recreated
         await asyncio.sleep(0.5)
         assert await has_password("app", "one")
-        mounted.update(app="two", superuser="three")
+        mount("app", "two")
+        mount("superuser", "three")
         await eventually(lambda: has_password("app", "two"), "the next password")
         assert await verifier("postgres") is None, "superuser access is not enabled"
         assert home.instance.config is not None

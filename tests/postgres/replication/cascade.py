@@ -16,6 +16,7 @@ from matriarch.agent.heartbeat.messages import HeartbeatView
 from matriarch.agent.instance import Instance
 from matriarch.agent.member_files import MemberFiles
 from matriarch.agent.primary import leadership
+from matriarch.agent.primary.passwords import MountedPasswords
 from matriarch.agent.primary.streams import ReplicaAddresses
 from matriarch.agent.standby import follow
 from matriarch.common.errors import Refused
@@ -50,7 +51,7 @@ class Unfenced(StandIn):
 async def sites(box: Box, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> AsyncIterator[list[Site]]:
     """Yield three or more instances. The first is the primary, and the third cascades from the second."""
     monkeypatch.setattr(pgsites, "StandIn", Unfenced)
-    monkeypatch.setattr(leadership, "_secret", lambda name, *_: "secret" if name == "app" else None)
+    monkeypatch.setattr(leadership, "read_passwords", lambda _: MountedPasswords("app", "secret", None, None))
     monkeypatch.setattr(relay, "MIN_HEALTHY_TIME", 3 * relay.SECOND)
     monkeypatch.setattr(relay, "FAULT_GRACE", 2 * relay.SECOND)
     monkeypatch.setattr(takeover, "SILENCE_TIMEOUT", takeover.SECOND)

@@ -85,11 +85,17 @@ class Bootstrap:
             for (statement,) in await session.fetch(_ADMIT):
                 await session.execute(statement)
 
+    async def verifiers(self, role: str, *, timeout: float = 10.0) -> dict[str, str]:
+        """Return the stored passwords of the role and its login roles, by name."""
+        async with self._handle.sessions.new("bootstrap", timeout) as session:
+            rows = await session.fetch(_VERIFIERS, [role, *login_roles(role)])
+        return {row["rolname"]: row["rolpassword"] for row in rows}
+
     async def bootstrap_sql(
         self,
         database: str,
         owner: str,
-        owner_password: str,
+        owner_password: str | None,
         superuser_password: str | None,
         *,
         username: str | None = None,
@@ -104,6 +110,7 @@ class Bootstrap:
         the database has existed. If `superuser_password` is None, password login as `postgres` is disabled.
         `username` is from the application's Secret. After a rotation, `owner_password` belongs to that login role.
         A restored copy loses the owner's other passwords. A `promoted` replica cluster keeps them for its clients.
+        If `owner_password` is None, the owner and its login roles keep the passwords that they have.
 
         If this call created an empty database next to the differently named one that the data was bootstrapped with,
         return the name of that earlier database. Otherwise return an empty string.
@@ -136,14 +143,9 @@ class Bootstrap:
             for statement in _LOOKUP:
                 await session.execute(statement)
             await _ensure_role(session, owner, "LOGIN")
-            if (login := login_of(owner, username)) != owner:  # restored data may be older than this role
-                await _ensure_role(session, login, "LOGIN")
-                await session.execute(f"GRANT {quote(owner)} TO {quote(login)}")
-                await session.execute(f"ALTER ROLE {quote(login)} SET role = {literal(owner)}")
-            if not opened and not promoted and not matches(owner_password, await session.fetchval(_VERIFIER, login)):
-                for other in {owner, *login_roles(owner)} - {login}:  # first, so that a crash repeats it
-                    await _ensure_password(session, other, None)
-            await _ensure_password(session, login, owner_password)
+            if owner_password is not None:
+                login = login_of(owner, username)
+                await _ensure_login(session, owner, login, owner_password, is_copy=not opened and not promoted)
             await _ensure_password(session, "postgres", superuser_password)
             exists, former = await _ensure_database(session, database, owner, opened=opened)
         await self.grant_connect(timeout=timeout)
@@ -155,7 +157,22 @@ class Bootstrap:
 
 
 _VERIFIER = "SELECT rolpassword FROM pg_authid WHERE rolname = $1"
+_VERIFIERS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname = ANY($1) AND rolpassword IS NOT NULL"
 _MADE = "made database "
+
+
+async def _ensure_login(
+    session: asyncpg.Connection[asyncpg.Record], owner: str, login: str, password: str, *, is_copy: bool
+) -> None:
+    """Make the application's Secret work. If that changes the password of a copy, revoke the owner's other ones."""
+    if login != owner:  # restored data may be older than this role
+        await _ensure_role(session, login, "LOGIN")
+        await session.execute(f"GRANT {quote(owner)} TO {quote(login)}")
+        await session.execute(f"ALTER ROLE {quote(login)} SET role = {literal(owner)}")
+    if is_copy and not matches(password, await session.fetchval(_VERIFIER, login)):
+        for other in {owner, *login_roles(owner)} - {login}:  # first, so that a crash repeats it
+            await _ensure_password(session, other, None)
+    await _ensure_password(session, login, password)
 
 
 async def _ensure_role(session: asyncpg.Connection[asyncpg.Record], role: str, attributes: str) -> None:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 
 from matriarch.agent import collations
 from matriarch.agent.clock import MILLISECOND, SECOND, boottime
@@ -20,6 +19,7 @@ from matriarch.agent.instance import Instance
 from matriarch.agent.postgres.facts import WalSender
 from matriarch.agent.postgres.replication.slots import foreign_senders
 from matriarch.agent.primary.destinations import Destinations
+from matriarch.agent.primary.passwords import MountedPasswords, check_owner_password, read_passwords
 from matriarch.agent.primary.streams import ReplicaAddresses
 from matriarch.agent.replica_cluster.wal_retention import maintain_site_slots, site_positions
 from matriarch.agent.settings import apply_config
@@ -84,11 +84,12 @@ class Leadership:
         self._recording: asyncio.Task[None] | None = None
         self._next: dict[str, int] = {}
         self.epoch = self.instance.lease.epoch if self.instance.lease else 0
-        self._passwords: tuple[str | None, str | None] | None = None  # the passwords last set in PostgreSQL
+        self._passwords: MountedPasswords | None = None  # as of the last bootstrap
         self._seen: frozenset[tuple[int, str]] | None = None  # (PID, state) of the WAL senders in the last round
         self.voters = Voters(instance, record, fork, names, leads=self._is_leading, change=self._change)
         self.destinations = Destinations(instance, routing, leads=self._is_leading, due=self._due)
         self.instance.primary.confirmed = ()
+        self.instance.primary.password_record = ""
         self.instance.primary.standby_wal.clear()
         self.instance.fencing.guard_override = (
             None  # left from a change in an older epoch, whose write can no longer be applied
@@ -221,15 +222,16 @@ class Leadership:
         config = self.instance.config
         assert lease is not None
         assert config is not None
-        password, superuser = _passwords(config)
-        if password is None:
+        mounted = read_passwords(config)
+        if mounted is None:
             raise Unavailable("the application's password is not mounted yet")
+        check = await check_owner_password(instance.server.bootstrap, config, lease.site, mounted)
         former = await instance.server.bootstrap.bootstrap_sql(
             config.database,
             config.owner,
-            password,
-            superuser,
-            username=_secret("app", "username"),
+            mounted.password if check.is_enforced else None,
+            mounted.superuser,
+            username=mounted.username,
             opened=lease.opened,
             promoted=lease.site is not None,
         )
@@ -243,7 +245,8 @@ class Leadership:
             log.warning("%s", message)
             instance.primary.bootstrap_warnings = (message,)
         self.bootstrapped = True
-        self._passwords = (password, superuser)
+        self._passwords = mounted
+        instance.primary.password_record = check.record
 
     def _has_other_passwords(self, config: ClusterConfig) -> bool:
         """Return whether the mounted passwords differ from those last set.
@@ -251,8 +254,8 @@ class Leadership:
         A briefly missing Secret is not a change. A password that was changed only through SQL stays until the next
         start.
         """
-        mounted = _passwords(config)
-        return mounted[0] is not None and mounted != self._passwords
+        mounted = read_passwords(config)
+        return mounted is not None and mounted != self._passwords
 
     async def _check_sync_commit_overrides(self) -> None:
         """In mode `quorum`, report the roles and databases whose commits do not wait for replicas.
@@ -424,14 +427,3 @@ class Leadership:
         if config is None or lease is None or lease.mode != "quorum":
             return False
         return config.instances == (self.instance.env.instance,)
-
-
-def _passwords(config: ClusterConfig) -> tuple[str | None, str | None]:
-    """Return the application and superuser passwords. Each is None if not mounted, or if superuser access is off."""
-    return _secret("app"), _secret("superuser") if config.superuser_access else None
-
-
-def _secret(name: str, key: str = "password") -> str | None:
-    """Return one value of a mounted Secret, or None if it is not mounted yet."""
-    path = Path(f"/etc/matriarch/{name}/{key}")
-    return path.read_text().strip() if path.exists() else None

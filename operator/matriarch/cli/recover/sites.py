@@ -12,14 +12,15 @@ from matriarch.cli.kubernetes.kubeconfig import connect
 from matriarch.cli.recover.context import MANAGER, Context, StepFailed, done
 from matriarch.cli.recover.diagnose import CLIENT_DNS_NAME, CLIENT_SERVICE
 from matriarch.cli.recover.instances import promoted
-from matriarch.common import pki
+from matriarch.cli.recover.site_logins import copy_logins
 from matriarch.common.errors import MatriarchError
+from matriarch.decide.objects import annotations_of
 from matriarch.decide.recover.diagnosis import SiteAddress
 from matriarch.decide.recover.outcome import StepResult
 from matriarch.decide.recover.steps import RecoveryStep
-from matriarch.decide.role.rotation import acting_role
 from matriarch.decide.site.external_dns import hostname_patch
 from matriarch.decide.site.plan import external_name
+from matriarch.decide.site.stable_names import Hosts, StableNames, hosts_from_outside, is_exposed
 from matriarch.kube.client import Object
 from matriarch.resources import names
 
@@ -42,29 +43,8 @@ async def _read(site: Context) -> Object:
 
 
 async def share_password(context: Context, step: RecoveryStep) -> StepResult:
-    """A promoted cluster sets the password of its own Secret, which would lock out the existing clients."""
-    kube = context.kube
-    namespace = context.namespace
-    cluster = await kube.get("DatabaseCluster", namespace, step.subject) or {}
-    name = names.app_secret(step.subject, names.password_sources(cluster))
     async with _first_site(context, step) as first:
-        sources = names.password_sources(await first.kube.get("DatabaseCluster", first.namespace, first.cluster))
-        source = await first.kube.get("Secret", first.namespace, names.app_secret(first.cluster, sources))
-    own = await kube.get("Secret", namespace, name)
-    password = pki.text(source, "password")
-    username = pki.text(source, "username")  # after a rotation, one of the owner's login roles
-    if not password or acting_role(pki.text(own, "username")) != acting_role(username):
-        return done(f"The password was not copied, because the Secret {name} is for another role.")
-    if (pki.text(own, "username"), pki.text(own, "password")) != (username, password):
-        if given := cluster.get("spec", {}).get("passwords", {}).get("owner"):
-            secret = given["secretKeyRef"]["name"]
-            return done(f"The sites have different credentials. Clients of {step.subject} need the Secret {secret}.")
-        await kube.patch("Secret", namespace, name, {"stringData": {"username": username, "password": password}})
-    # A change to a Pod makes the kubelet refresh its mounted Secrets now, instead of within two minutes.
-    refresh = {"metadata": {"annotations": {"matriarch.dev/password-copied": datetime.now(UTC).isoformat()}}}
-    for pod in await kube.list("Pod", namespace, names.selector(step.subject)):
-        await kube.patch("Pod", namespace, pod["metadata"]["name"], refresh)
-    return done()
+        return done(*await copy_logins(first, replace(context, cluster=step.subject)))
 
 
 async def demote_site(context: Context, step: RecoveryStep) -> StepResult:
@@ -125,48 +105,79 @@ def _refusal(cluster: Object, reason: str) -> str:
 
 async def route_clients(context: Context, step: RecoveryStep) -> StepResult:
     """Publish the names here, and withdraw or redirect them at the first site if it responds."""
-    service = step.details["service"]
-    dns_name = step.details["dnsName"]
-    notes = await _publish(context, step, names.write_host(context.cluster, context.namespace), dns_name)
+    stable = StableNames(step.details["service"], step.details["dnsName"])
+    pooler = await context.kube.get("Service", context.namespace, names.pooler_service(context.cluster, "rw"))
+    pooler_host = f"{pooler['metadata']['name']}.{context.namespace}.svc" if pooler is not None else ""
+    here = Hosts(names.write_host(context.cluster, context.namespace), pooler_host)
+    notes = await _publish(context, stable, here, is_primary=True)
     if "peer" in step.details:
         try:
             async with _first_site(context, step) as first:
-                resource = await first.kube.get("DatabaseCluster", first.namespace, first.cluster) or {}
-                host = resource.get("spec", {}).get("replica", {}).get("source", {}).get("host", "")
-                if step.details["peer"]["context"] is None:
-                    host = names.write_host(context.cluster, context.namespace)
-                notes += await _publish(first, step, host, None)
+                hosts = here
+                if step.details["peer"]["context"] is not None:
+                    resource = await first.kube.get("DatabaseCluster", first.namespace, first.cluster) or {}
+                    source = resource.get("spec", {}).get("replica", {}).get("source", {}).get("host", "")
+                    hosts = hosts_from_outside(source, stable, pooler)
+                notes += await _publish(first, stable, hosts, is_primary=False)
         except MatriarchError as error:
             notes.append(f"The names at the first site were not updated: {error}")
-    return done(f"Stable names of {context.cluster}: {', '.join(filter(None, (service, dns_name)))}.", *notes)
+    published = [stable.service, stable.dns_name]
+    if pooler is not None:
+        published += [stable.pooler_service, stable.pooler_dns_name if is_exposed(pooler) else ""]
+    return done(f"Stable names of {context.cluster}: {', '.join(filter(None, published))}.", *notes)
 
 
-async def _publish(site: Context, step: RecoveryStep, primary_host: str, dns_name: str | None) -> list[str]:
-    """Point one site's Service at `primary_host`, and set or remove its DNS name. Return what remains to be done."""
+async def _publish(site: Context, stable: StableNames, hosts: Hosts, *, is_primary: bool) -> list[str]:
+    """Point one site's Services at `hosts`, and set or remove its DNS names. Return what remains to be done."""
     kube = site.kube
     namespace = site.namespace
-    service = step.details["service"]
+    pooler = await kube.get("Service", namespace, names.pooler_service(site.cluster, "rw"))
     notes = []
-    if service and (target := external_name(primary_host)):
-        spec = {"type": "ExternalName", "externalName": target}
-        metadata = {"name": service, "namespace": namespace}
-        await kube.apply({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}, manager=MANAGER)
-    elif service:
-        notes.append(f"Update the Service {service} at the first site: it has no DNS name for the new primary.")
+    if stable.service:
+        notes += await _point_service(site, stable.service, hosts.direct)
+        notes += await _point_pooler_service(site, stable.pooler_service, hosts, has_pooler=pooler is not None)
     if (cluster := await kube.get("DatabaseCluster", namespace, site.cluster)) is None:
         return notes
-    if step.details["dnsName"]:
-        present = _annotations(await kube.get("Service", namespace, f"{site.cluster}-rw"))
-        stable_names = f"{step.details['dnsName']},{_annotations(cluster).get(CLIENT_DNS_NAME, '')}"
-        published = {"metadata": {"annotations": hostname_patch(present, remove=stable_names, add=dns_name or "")}}
-        await kube.patch("Service", namespace, f"{site.cluster}-rw", published)
-    remembered = {CLIENT_SERVICE: service or None, CLIENT_DNS_NAME: step.details["dnsName"] or None}
+    if stable.dns_name:
+        former = StableNames("", annotations_of(cluster).get(CLIENT_DNS_NAME, ""))
+        direct = await kube.get("Service", namespace, f"{site.cluster}-rw")
+        await _move_dns_name(site, direct, stable.dns_name, former.dns_name, is_published=is_primary)
+        is_published = is_primary and is_exposed(pooler)
+        await _move_dns_name(site, pooler, stable.pooler_dns_name, former.pooler_dns_name, is_published=is_published)
+    remembered = {CLIENT_SERVICE: stable.service or None, CLIENT_DNS_NAME: stable.dns_name or None}
     await site.patch_cluster(site.cluster, {"metadata": {"annotations": remembered}})
     return notes
 
 
-def _annotations(obj: Object | None) -> dict[str, str]:
-    return (obj["metadata"].get("annotations") or {}) if obj else {}
+async def _point_service(site: Context, name: str, host: str) -> list[str]:
+    if not (target := external_name(host)):
+        return [f"Update the Service {name} at the first site: it has no DNS name for the new primary."]
+    spec = {"type": "ExternalName", "externalName": target}
+    metadata = {"name": name, "namespace": site.namespace}
+    await site.kube.apply({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}, manager=MANAGER)
+    return []
+
+
+async def _point_pooler_service(site: Context, name: str, hosts: Hosts, *, has_pooler: bool) -> list[str]:
+    """If the new primary's pooler is out of reach, pooled clients get the primary itself rather than no connection."""
+    if not name:
+        return []
+    existing = await site.kube.get("Service", site.namespace, name)
+    if existing is not None and existing["spec"].get("type") != "ExternalName":
+        return [f"The Service {name} in {site.namespace} is not of type ExternalName, and was not changed."]
+    if hosts.pooled:
+        return await _point_service(site, name, hosts.pooled)
+    if existing is None and not has_pooler:
+        return []
+    notes = await _point_service(site, name, hosts.direct)
+    return notes or [f"The Service {name} in {site.namespace} leads to the primary: it can reach no pooler there."]
+
+
+async def _move_dns_name(site: Context, service: Object | None, name: str, former: str, *, is_published: bool) -> None:
+    if service is not None:
+        patch = hostname_patch(annotations_of(service), remove=f"{name},{former}", add=name if is_published else "")
+        metadata = {"annotations": patch}
+        await site.kube.patch("Service", site.namespace, service["metadata"]["name"], {"metadata": metadata})
 
 
 async def await_following(context: Context, step: RecoveryStep) -> StepResult:

@@ -97,6 +97,7 @@ async def execute_action(action: Action, view: ClusterView, env: Env, memory: Sa
             if event is not None:
                 return await execute_action(event, view, env, memory)
         case KeepPasswords():
+            await passwords.record_promotion(view, env)
             await passwords.save_passwords(view, env)
             await passwords.refresh_mounts(view, env)
         case CreateLease(bootstrap, follow, restore):

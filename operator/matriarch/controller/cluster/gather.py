@@ -243,7 +243,7 @@ async def _gather(resource: Object, env: Env, closed_by: tuple[str, str], *, acc
         passwords=without_password,
         awaited_passwords=given_passwords.missing,
         kept_passwords=tuple(s for s in without_password if passwords.saved_password(view, s)),
-        passwords_changed=bool(passwords.pending_changes(view, name_conflicts)),
+        passwords_changed=bool(passwords.pending_changes(view, name_conflicts) or passwords.pending_record(view)),
     )
     return view
 

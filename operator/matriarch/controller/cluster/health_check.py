@@ -54,7 +54,7 @@ GIVEN_PASSWORD_INTERVAL = 60.0  # the same with `spec.passwords`
 
 _MAX_DECISION_INTERVAL = 30.0  # seconds, even with a longer sync interval
 _BATCH = 0.25  # seconds; the checks within this time share a wake-up
-_GATHERED = ("ready", "api_away", "architecture", "config_generation", "pending_restart")
+_GATHERED = ("ready", "api_away", "architecture", "config_generation", "pending_restart", "password_record")
 """The fields of an agent's status from which `gather` derives other facts, which a health check cannot update."""
 
 

@@ -14,13 +14,13 @@ from matriarch.common.units import quantity
 from matriarch.controller.env import Env
 from matriarch.controller.online_import.clusters import further_database
 from matriarch.controller.protected_secrets import SecretGuard
-from matriarch.controller.role.credentials import CLUSTER_LABEL as ROLE_OF
 from matriarch.controller.search.worker import client_certificate
 from matriarch.controller.sql import SUPERUSER
 from matriarch.jobs.import_spec import Config, Endpoint
 from matriarch.kube.client import Object
 from matriarch.postgres.import_route import Route
 from matriarch.resources import names
+from matriarch.resources.role_secret import ROLE_OF
 from matriarch.sql.remote_url import parse_remote
 
 

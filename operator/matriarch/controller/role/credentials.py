@@ -17,18 +17,17 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.common.text_limits import MAX_SHORT_TEXT
 from matriarch.controller.cluster.objects.desired import password_of
 from matriarch.controller.env import Env
+from matriarch.controller.role.promotion import Promoted
 from matriarch.controller.role.spec import Cluster
-from matriarch.decide.objects import rfc3339
+from matriarch.decide.objects import labels_of, rfc3339, secret_data
 from matriarch.decide.role.facts import Credentials
+from matriarch.decide.role.promotion import PROMOTION_KEY, agrees, login_in_use
 from matriarch.decide.role.rotation import PasswordState, RotationPolicy, login_of, next_state
 from matriarch.kube.client import Object
-from matriarch.resources import names, secrets
+from matriarch.resources import names, role_secret, secrets
 from matriarch.resources.members import home_service
+from matriarch.resources.role_secret import ROLE, STATE
 
-CLUSTER_LABEL = "matriarch.dev/role-of"
-"""Label on a role's Secret. The usual cluster label would make the Secret part of every reconcile of the cluster."""
-ROLE = "matriarch.dev/role"
-STATE = "matriarch.dev/password-state"
 _STATE_KEYS = ("username", "changedAt", "previous", "request")
 
 
@@ -47,14 +46,13 @@ class SecretPlan:
 
 
 def secret_name(role: DatabaseRole, cluster: Cluster) -> str:
-    return cluster.app_secret if role.spec.name == cluster.owner else f"{role.metadata.name}-credentials"
+    return cluster.app_secret if role.spec.name == cluster.owner else role_secret.name_of(role.metadata.name)
 
 
 def belongs_to(secret: Object, role: DatabaseRole, cluster: Cluster) -> bool:
-    labels, annotations = (secret["metadata"].get(part) or {} for part in ("labels", "annotations"))
     if role.spec.name == cluster.owner:
-        return labels.get(names.CLUSTER_LABEL) == cluster.name
-    return labels.get(CLUSTER_LABEL) == cluster.name and annotations.get(ROLE) == role.spec.name
+        return labels_of(secret).get(names.CLUSTER_LABEL) == cluster.name
+    return role_secret.is_for(secret, cluster.name, role.spec.name)
 
 
 def rotation_request(role: DatabaseRole) -> str | None:
@@ -65,10 +63,16 @@ def rotation_request(role: DatabaseRole) -> str | None:
 
 
 def plan_secret(
-    role: DatabaseRole, cluster: Cluster, application: Object, existing: dict[str, Object | None], now: datetime
-) -> SecretPlan:
+    role: DatabaseRole,
+    cluster: Cluster,
+    application: Object,
+    existing: dict[str, Object | None],
+    promoted: Promoted | None,
+    now: datetime,
+) -> SecretPlan | None:
     """Decide the role's credentials. The hosts and the CA come from `application`, the cluster's own Secret.
 
+    Return None if the role keeps the passwords from before a promotion, which its Secret may not have.
     Raises Refused if the Secret belongs to someone else, and Unavailable while the user's password is missing.
     """
     name = secret_name(role, cluster)
@@ -83,7 +87,15 @@ def plan_secret(
         rotation_request(role),
     )
     password = password_of(secret)
-    before = _stored_state(secret, role.spec.name) if secret is not None and password else None
+    before = _stored_state(secret, role.spec.name, now) if secret is not None and password else None
+    if promoted is not None and _predates_promotion(role, cluster, secret, promoted):
+        if not promoted.verifiers_of(role.spec.name):
+            before = None  # The other site may have revoked this password, so a new one is generated.
+        elif (before := _state_after_promotion(role, before, password, policy, promoted, now)) is None:
+            return None
+    if before is not None and policy.request == handled_request(role):
+        # A site switchover copies the Secret with the last request of the other site, whose annotation differs.
+        before = replace(before, request=policy.request)
     state = next_state(role.spec.name, before, policy, now) if before else None
     if (source := settings.secret_key_ref) is not None:
         given = pki.text(existing[source.name], source.key or "password").strip()
@@ -107,11 +119,54 @@ def plan_secret(
         home_service(cluster.name) if "home-uri" in application["data"] else None,
         primary_only=secrets.is_primary_only(application),
     )
+    if promoted is not None:
+        data |= secret_data({PROMOTION_KEY: promoted.promotion.id})
     is_new = state != before or data["uri"] != (secret or {}).get("data", {}).get("uri")
     # A pooler logs in with keys that it derives from the verifier. A repaired password must have the same verifier.
     salt = hashlib.sha256(f"{cluster.uid}/{state.username}".encode()).digest()[:16]
     credentials = Credentials(state.username, password, salt, state.previous, is_new)
     return SecretPlan(name, secret, credentials, state, policy, data)
+
+
+def handled_request(role: DatabaseRole) -> str | None:
+    return role.status.password.rotation_request if role.status.password is not None else None
+
+
+def _predates_promotion(role: DatabaseRole, cluster: Cluster, secret: Object | None, promoted: Promoted) -> bool:
+    """Return whether the role has a generated password that is not yet known to be valid since the promotion."""
+    is_given = role.spec.password is not None and role.spec.password.secret_key_ref is not None
+    if is_given or (role.spec.name == cluster.owner and cluster.gives_owner_password):
+        return False
+    if cluster.has_external_source:
+        return False  # This was an import, after which clients use this cluster's Secrets.
+    if secret is None:
+        return role.status.secret is None  # Deleting the Secret asks for a new password, as in any cluster.
+    return pki.text(secret, PROMOTION_KEY) != promoted.promotion.id
+
+
+def _state_after_promotion(
+    role: DatabaseRole,
+    stored: PasswordState | None,
+    password: str,
+    policy: RotationPolicy,
+    promoted: Promoted,
+    now: datetime,
+) -> PasswordState | None:
+    """Return the state from which to continue, or None if the Secret is outdated and no rotation is requested."""
+    name = role.spec.name
+    verifiers = promoted.verifiers_of(name)
+    # A resource that is applied after the promotion may bring a request that the other site has carried out.
+    handled = handled_request(role) if role.status.password is not None else policy.request
+    if stored is not None:
+        # Before a failover, the other site may have given the previous login the newest password.
+        has_overlap = not promoted.promotion.is_forced and now < stored.changed_at + policy.overlap
+        if agrees(stored.username, password, verifiers, previous=stored.previous if has_overlap else None):
+            return replace(stored, request=handled)
+    if policy.request in (None, handled):
+        return None
+    # The rotation starts from the replicated login, so that its clients get the overlap.
+    username = stored.username if stored is not None else name
+    return PasswordState(login_in_use(name, username, password, verifiers), now, request=handled)
 
 
 async def write_secret(env: Env, role: DatabaseRole, cluster: Cluster, plan: SecretPlan) -> None:
@@ -120,9 +175,7 @@ async def write_secret(env: Env, role: DatabaseRole, cluster: Cluster, plan: Sec
     stored = [state.username, rfc3339(state.changed_at), state.previous, state.request]
     annotations = {ROLE: role.spec.name, STATE: json.dumps(dict(zip(_STATE_KEYS, stored, strict=True)))}
     if plan.found is None:
-        labels = {"app.kubernetes.io/managed-by": "matriarch", CLUSTER_LABEL: cluster.name}
-        metadata = {"name": plan.name, "namespace": cluster.namespace, "labels": labels, "annotations": annotations}
-        await env.kube.create({"kind": "Secret", "type": "Opaque", "metadata": metadata, "data": plan.data})
+        await env.kube.create(role_secret.manifest(plan.name, cluster.namespace, cluster.name, annotations, plan.data))
         return
     present = plan.found.get("data") or {}
     metadata = plan.found["metadata"]
@@ -133,8 +186,8 @@ async def write_secret(env: Env, role: DatabaseRole, cluster: Cluster, plan: Sec
         await env.kube.patch("Secret", cluster.namespace, plan.name, merge)
 
 
-def _stored_state(secret: Object, role: str) -> PasswordState:
-    """Read the state from the Secret. Without a record of this user name, the password is as old as the Secret."""
+def _stored_state(secret: Object, role: str, now: datetime) -> PasswordState:
+    """Read the state from the Secret. Without a record, the password is as old as the Secret."""
     metadata = secret["metadata"]
     username = login_of(role, pki.text(secret, "username"))
     try:
@@ -142,6 +195,6 @@ def _stored_state(secret: Object, role: str) -> PasswordState:
         recorded, changed_at, previous, request = (stored[key] for key in _STATE_KEYS)
         if recorded == username:
             return PasswordState(username, datetime.fromisoformat(changed_at).astimezone(), previous, request)
+        return PasswordState(username, now, request=request)  # A user has just put another login into the Secret.
     except (KeyError, TypeError, ValueError):
-        pass
-    return PasswordState(username, datetime.fromisoformat(metadata["creationTimestamp"]))
+        return PasswordState(username, datetime.fromisoformat(metadata["creationTimestamp"]))

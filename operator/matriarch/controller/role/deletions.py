@@ -14,11 +14,11 @@ from typing import NamedTuple
 from matriarch.api.role import DatabaseRole
 from matriarch.common.digests import short_digest
 from matriarch.controller.env import Env
-from matriarch.controller.role.credentials import CLUSTER_LABEL
 from matriarch.decide.objects import parse_time
 from matriarch.decide.role.deleted import DeletedRoles
 from matriarch.kube.client import Object
 from matriarch.kube.errors import Forbidden, NotFound
+from matriarch.resources.role_secret import ROLE_OF
 
 _MAX_ENTRIES = 1000  # A ConfigMap is limited to 1 MiB, and a Job's variable to 128 KiB.
 
@@ -46,7 +46,7 @@ async def record_policy(env: Env, role: DatabaseRole) -> None:
         forgotten = dict.fromkeys(old.key for old in newest_first[_MAX_ENTRIES - 1 :])
         await env.kube.patch("ConfigMap", namespace, name, {"data": forgotten | data})
         return
-    metadata = {"name": name, "namespace": namespace, "labels": {CLUSTER_LABEL: role.spec.cluster}}
+    metadata = {"name": name, "namespace": namespace, "labels": {ROLE_OF: role.spec.cluster}}
     # A terminating namespace or a quota must not block the deletion. The role's mark then has to do.
     with contextlib.suppress(Forbidden):
         await env.kube.create({"kind": "ConfigMap", "metadata": metadata, "data": data})

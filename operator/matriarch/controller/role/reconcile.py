@@ -7,6 +7,7 @@ import contextlib
 import logging
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import TypeVar
@@ -24,6 +25,7 @@ from matriarch.controller.queue import Key
 from matriarch.controller.reconcile import reconciles
 from matriarch.controller.role import credentials
 from matriarch.controller.role.deletions import record_policy
+from matriarch.controller.role.promotion import read_promoted, report_outdated
 from matriarch.controller.role.server import Connect, apply_roles, drop_role
 from matriarch.controller.role.spec import Cluster, cluster_obstacle, desired_role, read_cluster, spec_problem
 from matriarch.controller.role.status import RoleView, report
@@ -33,6 +35,7 @@ from matriarch.decide.operations.holder import DECLARATIONS
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.kube.errors import ApiError, NotFound
+from matriarch.resources.role_secret import ROLE_OF
 from matriarch.sql.deleted_roles import remove_marks
 
 ROLES_OF_CLUSTER = "RolesOfCluster"
@@ -56,10 +59,9 @@ async def reconcile_role(key: Key, env: Env) -> None:
     if (resource := await env.kube.get("DatabaseRole", key.namespace, key.name)) is None:
         return
     role = DatabaseRole.model_validate(resource)
-    handled = role.status.password.rotation_request if role.status.password else None
     has_changed = (
         role.status.observed_generation != role.metadata.generation  # a deletion also raises the generation
-        or credentials.rotation_request(role) != handled
+        or credentials.rotation_request(role) != credentials.handled_request(role)
     )
     delay = _BATCH_DELAY if has_changed else IDLE_POLL
     env.queue.add_after(Key(ROLES_OF_CLUSTER, key.namespace, role.spec.cluster), delay)
@@ -138,6 +140,7 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
     application = existing[cluster.app_secret]
     if application is None or not password_of(application):
         raise Unavailable(f"Secret {cluster.app_secret} has no password yet")
+    promoted = await read_promoted(env, cluster, servers[0])
 
     # Drop the deleted roles, and plan the others. A refusal affects only its own role.
     guard = SecretGuard(env.kube, cluster.namespace)
@@ -152,8 +155,12 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
             if role.spec.login is not False:
                 if role.spec.password and (ref := role.spec.password.secret_key_ref):
                     await guard.check("password.secretKeyRef", ref.name, existing[ref.name], [ref.key or "password"])
-                view.secret = credentials.plan_secret(role, cluster, application, existing, now)
+                view.secret = credentials.plan_secret(role, cluster, application, existing, promoted, now)
             view.desired = desired_role(role, cluster, view.secret.credentials if view.secret else None)
+            if role.spec.login is not False and view.secret is None:
+                view.desired = replace(view.desired, keeps_passwords=True)
+                name = credentials.secret_name(role, cluster)
+                view.verdict = await report_outdated(env, role, name, existing[name])
         except (Refused, Unavailable) as error:
             view.verdict = Verdict.from_error(error)
 
@@ -167,7 +174,7 @@ async def _synchronize(env: Env, resource: Object, views: list[RoleView], now: d
 
 async def _read_secrets(env: Env, cluster: Cluster, views: list[RoleView]) -> dict[str, Object | None]:
     """Return the Secrets that the roles write or read, by name. None stands for one that does not exist."""
-    listed = await env.kube.list("Secret", cluster.namespace, {credentials.CLUSTER_LABEL: cluster.name})
+    listed = await env.kube.list("Secret", cluster.namespace, {ROLE_OF: cluster.name})
     secrets: dict[str, Object | None] = {secret["metadata"]["name"]: secret for secret in listed}
     needed = {cluster.app_secret, *(credentials.secret_name(view.role, cluster) for view in views)}
     needed |= {

@@ -15,6 +15,7 @@ from matriarch.decide.role.rotation import login_roles
 from matriarch.decide.verdict import Verdict
 from matriarch.kube.client import Object
 from matriarch.postgres.config.client_rules import named_users
+from matriarch.postgres.source_conninfo import is_external
 from matriarch.resources import names
 from matriarch.topology.fdw.installation import SHARD_ROLE
 
@@ -32,6 +33,7 @@ class Cluster:
     hba_users: set[str]
     password_sources: Collection[str] = ()
     gives_owner_password: bool = False
+    has_external_source: bool = False  # `spec.replica` names a server that Matriarch does not run
 
     @property
     def app_secret(self) -> str:
@@ -42,6 +44,7 @@ def read_cluster(resource: Object) -> Cluster:
     metadata = resource["metadata"]
     spec = resource["spec"]
     bootstrap = spec.get("bootstrap") or {}
+    source = (spec.get("replica") or {}).get("source") or {}
     return Cluster(
         metadata["name"],
         metadata["namespace"],
@@ -52,6 +55,7 @@ def read_cluster(resource: Object) -> Cluster:
         hba_users=named_users(spec.get("pgHba") or ()),
         password_sources=names.password_sources(resource),
         gives_owner_password="owner" in (spec.get("passwords") or {}),
+        has_external_source=is_external(source.get("user")),
     )
 
 

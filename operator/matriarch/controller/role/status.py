@@ -8,12 +8,12 @@ from datetime import datetime
 from matriarch.api.role import DatabaseRole
 from matriarch.controller.cluster import dependants
 from matriarch.controller.env import Env
-from matriarch.controller.role.credentials import SecretPlan
+from matriarch.controller.role.credentials import SecretPlan, rotation_request
 from matriarch.controller.role.server import Outcome
 from matriarch.controller.writes import apply_status
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
-from matriarch.decide.objects import rfc3339, status_of
+from matriarch.decide.objects import rfc3339, status_of, without_none
 from matriarch.decide.online_import.holds import HELD, already_applied
 from matriarch.decide.role.facts import DesiredRole
 from matriarch.decide.verdict import Readiness, Verdict
@@ -21,6 +21,7 @@ from matriarch.kube.client import Object
 
 _MAX_LISTED = 20  # items that are reported individually
 _PAUSES = ("ClusterUnavailable", "ClusterHibernated")
+_WITHOUT_ROTATION = ("ReplicaCluster", "SecretOutdated")
 
 
 @dataclass(slots=True)
@@ -48,6 +49,10 @@ async def report(env: Env, view: RoleView, now: datetime) -> None:
         if verdict.reason == HELD:
             verdict = already_applied(verdict)
     status = {**previous, **_applied_fields(view, verdict)}
+    if verdict.reason in _WITHOUT_ROTATION:
+        # GitOps tools annotate both sites. The other site carries that request out, and a promotion must not repeat it.
+        password = {**previous.get("password", {}), "rotationRequest": rotation_request(view.role)}
+        status["password"] = without_none(password)
     drift = list(dict.fromkeys(c.summary for c in view.outcome.changes if c.is_drift)) if was_applied else []
     if drift:
         status["lastDrift"] = {"correctedAt": rfc3339(now), "corrections": drift[:_MAX_LISTED]}

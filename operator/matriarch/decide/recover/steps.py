@@ -50,7 +50,7 @@ _DESCRIPTIONS = {
     Action.AWAIT_READY: "Wait until all instances of {0} are ready.",
     Action.PROMOTE_SITE: "Force the promotion of the replica cluster {0}. Writes that it has not received are lost.",
     Action.FENCE_SITE: "Request the demotion of {0} at the first site, so that it steps down if it returns.",
-    Action.SHARE_PASSWORD: "Copy the application's password from the first site to {0}.",
+    Action.SHARE_PASSWORD: "Copy the generated passwords of all roles from the first site to {0}.",
     Action.DEMOTE_SITE: "Demote {0} at the first site. Writes stop.",
     Action.PROMOTE_WITH_TOKEN: "Promote {0} when it has replayed the last write.",
     Action.ROUTE_CLIENTS: "Point the clients' stable names at {0}.",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from matriarch.decide.role.facts import ActualRole, Change, Credentials, DesiredRole
+from matriarch.decide.role.facts import ActualRole, Change, DesiredRole
 from matriarch.decide.role.rotation import login_roles
 from matriarch.postgres import scram
 from matriarch.postgres.role_mark import comment_sql, is_marked
@@ -27,7 +27,7 @@ def definition_changes(desired: DesiredRole, roles: Roles) -> list[Change]:
     changes = [
         *_attributes(desired.name, desired.attributes, limit, roles),
         *_settings(desired.name, settings, actual),
-        *_password(desired.name, desired.credentials, actual),
+        *_password(desired.name, desired, actual),
     ]
     if desired.is_marked != is_marked(actual.comment):
         sql = comment_sql(desired.name, actual.comment, marked=desired.is_marked)
@@ -47,7 +47,7 @@ def definition_changes(desired: DesiredRole, roles: Roles) -> list[Change]:
         changes += [Change(change.sql, change.summary, not is_expected) for change in setup]
         copied = _settings(login, {**settings, ("", "role"): desired.name}, existing)
         changes += [Change(change.sql, change.summary, is_drift=False) for change in copied]
-        changes += _password(login, desired.credentials, existing)
+        changes += _password(login, desired, existing)
     return changes
 
 
@@ -100,7 +100,10 @@ def _settings(name: str, settings: Mapping[tuple[str, str], str], actual: Actual
             yield _change(f"{alter} RESET {parameter_name(parameter)}")
 
 
-def _password(name: str, credentials: Credentials | None, actual: ActualRole) -> Iterator[Change]:
+def _password(name: str, desired: DesiredRole, actual: ActualRole) -> Iterator[Change]:
+    if desired.keeps_passwords:
+        return
+    credentials = desired.credentials
     alter = f"ALTER ROLE {quote(name)} PASSWORD"
     if credentials is not None and name == credentials.username:
         if not scram.matches(credentials.password, actual.verifier):

@@ -39,6 +39,7 @@ class DesiredRole:
     grants: tuple[Grant, ...] = ()
     former_schemas: frozenset[str] = frozenset()  # covered by an earlier spec
     credentials: Credentials | None = None
+    keeps_passwords: bool = False  # no password is set or removed; see promotion.py
     is_marked: bool = False  # it is dropped with its resource; see deleted.py
     is_managed: bool = False  # this resource has applied the role before
 

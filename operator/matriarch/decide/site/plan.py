@@ -13,6 +13,10 @@ from matriarch.decide.recover.steps import SPLIT_BRAIN, Action, Plan, RecoverySt
 
 _SERVICE_NAME = re.compile(r"[a-z]([-a-z0-9]{0,61}[a-z0-9])?")
 _DNS_NAME = re.compile(r"([a-z0-9]([-a-z0-9]*[a-z0-9])?\.)+[a-z]([-a-z0-9]*[a-z0-9])?\.?")
+_OUTDATED_SECRETS = (
+    "Clients keep the generated passwords of the first site. Until you rotate them, the Secrets here may be outdated, "
+    "and so may not work for Migrations and `matriarch connect` (docs/backup/second-site.md#passwords)."
+)
 
 
 def plan_switchover(request: Request, diagnosis: Diagnosis) -> Plan:
@@ -82,6 +86,7 @@ def plan_failover(request: Request, diagnosis: Diagnosis) -> Plan:
     routing = _routing(request, diagnosis, cluster, at_peer)
     last = f"after {cluster.last_commit}" if cluster.last_commit else f"that {name} has not received"
     follow_up = _follow_up(name, cluster, routed=bool(routing))
+    follow_up += (_OUTDATED_SECRETS,)
     if not at_peer:
         follow_up += ("When the first site returns, demote it and redirect its clients (docs/backup/second-site.md).",)
     return Plan(
@@ -155,9 +160,9 @@ def _routing(
 
 
 def _follow_up(name: str, cluster: Cluster, *, routed: bool) -> tuple[str, ...]:
-    clients = f"Clients need the password and the CA in the Secret {cluster.app_secret}."
+    clients = f"Clients that verify the server need the CA in the Secret {cluster.app_secret}."
     return (
-        clients if routed else f"Point the clients at {name}-rw. {clients}",
+        clients if routed else f"Point the clients at {name}-rw or its pooler. {clients}",
         f"Check that {name} has backup stores and BackupSchedules, and update spec.replica in Git.",
     )
 

@@ -2,6 +2,8 @@
 
 A deleted credentials Secret can then be recreated with the same password. A new password would lock out every client,
 and the problem would go unnoticed until the next connection attempt.
+
+The copy also shows when the user has changed a password, which then is valid after a promotion.
 """
 
 from __future__ import annotations
@@ -20,6 +22,8 @@ from matriarch.controller.cluster.objects.desired import (
 from matriarch.controller.cluster.view import ClusterView
 from matriarch.controller.env import Env
 from matriarch.decide.cluster.facts import Ref
+from matriarch.decide.objects import secret_data
+from matriarch.decide.role.promotion import PROMOTION_KEY, last_promotion
 from matriarch.kube.errors import ApiError
 from matriarch.resources import names
 
@@ -50,6 +54,30 @@ def pending_changes(view: ClusterView, taken: Collection[Ref]) -> dict[str, str 
     if login != (pki.text(view.authority, SAVED_USERNAME) or view.blueprint.defaults.owner):
         changes[SAVED_USERNAME] = base64.b64encode(login.encode()).decode()
     return changes
+
+
+def pending_record(view: ClusterView) -> str:
+    """Return the record of the promotion that the application's Secret lacks, or an empty string."""
+    promotion = last_promotion(view.lease.state.site) if view.lease is not None else None
+    secret = view.existing.get(Ref("Secret", view.blueprint.app_secret))
+    present = pki.text(secret, PROMOTION_KEY)
+    if view.lease is None or promotion is None or not password_of(secret) or present == promotion.id:
+        return ""
+    saved = saved_password(view, view.blueprint.app_secret)
+    if saved and saved != password_of(secret):
+        return promotion.id
+    holder = view.lease.state.holder
+    reported = view.answers.get(holder.instance, {}).get("password_record") if holder is not None else None
+    return str(reported) if reported and reported != present else ""
+
+
+async def record_promotion(view: ClusterView, env: Env) -> None:
+    """Write the pending record. This comes before `save_passwords`, which removes the sign of a changed password."""
+    if record := pending_record(view):
+        ref = Ref("Secret", view.blueprint.app_secret)
+        version = view.existing[ref]["metadata"]["resourceVersion"]
+        merge = {"metadata": {"resourceVersion": version}, "data": secret_data({PROMOTION_KEY: record})}
+        view.existing[ref] = await env.kube.patch(ref.kind, view.blueprint.namespace, ref.name, merge)
 
 
 async def refresh_mounts(view: ClusterView, env: Env) -> None:
