@@ -185,3 +185,13 @@ async def test_an_archive_without_a_base_gets_one_unless_the_schedule_is_suspend
     )
     backups, health = await reconcile(world)
     assert (len(backups), health) == (1, ("True", "BackedUp"))
+
+
+async def test_a_logical_backup_before_a_new_cluster_has_its_base_raises_no_alarm(world: World) -> None:
+    await create_cluster(world, backup=ARCHIVE)
+    await world.create("BackupSchedule", "yearly", {"cluster": "orders", "cron": "7 3 1 7 *", "method": "physical"})
+    await create_physical_backup(world, "before-migration", hour=2, method="logical")
+    await reconcile(world)
+    await report_archiving(world)
+    (backup,), health = await reconcile(world)
+    assert (backup["spec"]["method"], health) == ("physical", ("True", "BackedUp"))

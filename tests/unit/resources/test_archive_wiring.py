@@ -23,6 +23,7 @@ from matriarch.controller.backup.store import StoreLocation
 from matriarch.controller.cluster.facts import agent
 from matriarch.controller.cluster.spec import desired_cluster
 from matriarch.decide.backup.archive_health import condition
+from matriarch.decide.backup.store_access import cluster_folder
 from matriarch.decide.cluster.facts import Archive
 from matriarch.postgres.config.settings import Archive as Mode
 from matriarch.postgres.config.settings import ServerSettings, render_main
@@ -373,7 +374,7 @@ def test_archiver_uses_same_folder_as_backups() -> None:
         local = replace(s3, store=StoreSpec(local=LocalStore(path="/x", prefix=prefix)))
         assert (archive_main._with_folder(local, 74).local or pytest.fail("no folder")).prefix == expected
         assert archive_main._with_folder(replace(s3, own_folder=False), 74) == s3.store
-    assert store.folder("prod", "orders", "74") == "prod/orders-74"
+    assert cluster_folder("prod", "orders", "74") == "prod/orders-74"
 
 
 def test_server_side_encryption_reaches_the_archiver_and_the_jobs():

@@ -36,6 +36,7 @@ from matriarch.resources.members import PARENT_LABEL, members
 
 ATTEMPT = "matriarch.dev/base-backup"
 """The annotation on such a Backup: `<ID of the cause>-<number of the attempt>`."""
+FIRST_BASE_GRACE = timedelta(minutes=15)
 KEY_REFRESH_DELAY = timedelta(minutes=1)
 """How long after the store check a backup with a new key waits. The kubelet may take two minutes to update a mounted
 Secret, and WAL that an instance still encrypts with the old key could not be replayed onto that backup."""
@@ -62,6 +63,15 @@ def archive_problem(context: BackupContext) -> str | None:
     """
     methods = {backup.method for backup in context.own if backup.is_complete}
     return archive_bases.why_unusable(context) if "physical" in methods or (methods and context.schedules) else None
+
+
+def awaits_first_base(context: BackupContext) -> bool:
+    """Return whether a new cluster's first physical backup is yet to end. A Migration's logical one can precede it."""
+    created_at = parse_time(context.cluster.metadata.creation_timestamp) if context.cluster is not None else None
+    if created_at is None or context.now - created_at > FIRST_BASE_GRACE:
+        return False
+    has_ended = any(backup.is_physical and is_finished(backup.resource) for backup in context.records)
+    return not has_ended and not _is_suspended(context, _store(context))
 
 
 async def ensure(env: Env, context: BackupContext) -> bool:

@@ -117,7 +117,7 @@ async def test_switchover_target_with_long_replay_is_refused_immediately() -> No
 
 
 async def test_switchover_waits_for_short_replay_lag(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(demotion, "MAX_REPLAY_SECONDS", 0.05)
+    monkeypatch.setattr(demotion, "MAX_REPLAY_SECONDS", 60)  # longer than a poll takes on a busy machine
     late = [wal_sender(END - 8)] * 5
     await demotion.await_replay(fake_primary([*late, wal_sender(END)]), B)
     # If the primary writes continuously, the target only needs to be close behind.

@@ -9,7 +9,7 @@ from typing import Any
 
 from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster import status
-from matriarch.decide.cluster.facts import Agent, ClusterSnapshot, DesiredCluster, Instance, Stream
+from matriarch.decide.cluster.facts import Agent, ClusterSnapshot, DesiredCluster, Instance, SavedState, Stream
 from matriarch.decide.cluster.lag import lag_bytes, lag_seconds
 from matriarch.decide.ha.lease import LeaseState
 from matriarch.decide.ha.member import Member
@@ -38,7 +38,7 @@ def test_lag_in_bytes_is_measured_against_the_primary() -> None:
     assert lag_bytes(facts, facts.instances[0]) == 0
     assert lag_bytes(facts, replace(instance, agent=None)) == 30
     view: Any = SimpleNamespace(facts=facts, answers={"orders-3": {"lag_bytes": 100}}, now=AT)
-    assert status._instance(instance, view)["lagBytes"] == 130
+    assert status._instance(instance, view, SavedState())["lagBytes"] == 130
 
 
 def test_lag_in_seconds_includes_the_time_without_wal() -> None:
