@@ -46,10 +46,8 @@ def stores_with_losses(status: Status) -> frozenset[str]:
 
 def end_of_changes(status: Status) -> str | None:
     """Return the time up to which a cluster's status reports that its changes are stored continuously."""
-    if "restorePoints" in status:
-        until = status["restorePoints"].get("coveredUntil")
-    elif "topology" in status:
-        until = status["topology"].get("archivedUntil")
+    if "topology" in status:  # Writers have `restorePoints` too, but only shards have a time there.
+        until = status["topology"].get("archivedUntil") or status.get("restorePoints", {}).get("coveredUntil")
     elif "sqlite" in status:
         until = status["sqlite"].get("shipping", {}).get("shippedUntil")
     else:

@@ -97,7 +97,8 @@ def shipped_until(hour: int) -> Object:
 
 
 def parent(**status: Any) -> Object:
-    return cluster("", **{"topology": {"mode": "multi-primary"}, "walArchive": None, **status})
+    usual = {"topology": {"mode": "multi-primary"}, "walArchive": None, "restorePoints": {"digest": "20c3"}}
+    return cluster("", **(usual | status))
 
 
 @dataclass

@@ -53,7 +53,10 @@ def random_cluster(rng, backups, engine):
         if engine == "sqlite":
             status["sqlite"] = {"shipping": {"store": ARCHIVE, "shippedUntil": until}}
         else:
-            status |= {"walArchive": {"store": ARCHIVE}, "recoveryWindow": {"place": "here", "until": until}}
+            status |= {
+                "walArchive": {"store": ARCHIVE},
+                "recoveryWindow": {"place": "", "since": until, "until": until},
+            }
     status["recoverableUntil"] = recovery_point.of_cluster(status, until)
     return {"metadata": {"name": "orders", "creationTimestamp": at(0)}, "status": status}, until
 
