@@ -149,7 +149,7 @@ def acknowledge_loss(world: World) -> None:
     """Set the annotation that the problem names."""
     machine = world.machine
     for message in laws.losses(laws.read_statement(machine)):
-        if annotation := re.search(r"matriarch\.dev/[\w-]+=[\w,:-]+", message):
+        if annotation := re.search(r"matriarch\.dev/accept-store=\S+", message):
             machine.kubectl.run("annotate", "--overwrite", "dbc", NAME, "-n", machine.namespace, annotation[0])
             deadline = world.now() + laws.NOTICE_SECONDS
             if not laws.await_statement(world, lambda now, old=message: old not in laws.losses(now), deadline):
