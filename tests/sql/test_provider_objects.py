@@ -17,6 +17,8 @@ def test_a_providers_objects_are_left_out_and_named(source, target, tmp_path, fo
         INSERT INTO auth.users VALUES (7); INSERT INTO profiles VALUES (7)""",
         "postgres",
     )
+    # The target lacks the provider's version, so it gets one whose functions have other arguments.
+    source.sql("UPDATE pg_extension SET extversion = '1.10-host' WHERE extname = 'pg_stat_statements'", "postgres")
     matriarch("backup", "--url", source.url(), "--store", tmp_path, "--format", form)
     restored = matriarch("restore", "--store", tmp_path, "--to", target.url("postgres", "postgres"), "--no-amcheck")
     named = ("google_vacuum", "vacuum.limits", "pg_stat_statements_reset", "watch", "_Host")
