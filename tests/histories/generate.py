@@ -55,6 +55,10 @@ _CLUSTER = {
     "schedule often|rarely": 1,
     "delete_backup_resources": 1,
     "drill": 0.7,
+    "rotate_passwords": 1.5,
+    "hibernate": 1.5,
+    "fill_volumes": 1.2,
+    "outage quiet|failover": 1.2,
     "restore resource|command|store latest|time|backup copy": 1.5,  # Every tenth step makes another.
     "restore resource|command latest|time|backup place": 1.7,
     "apply_again kept|lost": 1.5,

@@ -31,6 +31,7 @@ class Repository:
     backup_key: str = field(default_factory=lambda: base64.b64encode(os.urandom(32)).decode())
     migrations: dict[str, str] = field(default_factory=lambda: {"1_item.sql": FIRST_MIGRATION})
     index_version: int = 1
+    rotation: int = 0
 
     @property
     def store(self) -> Object:
@@ -57,6 +58,9 @@ class Repository:
             "encryption": {"keySecret": {"name": "backup-key"}},
         }
         parts = {"backup": backup, "pooler": {"instances": 1}, "cache": {"memory": "8Mi"}}
+        parts["autoscaling"] = {"storage": {"maxSize": "4Gi"}}
+        if site_spec["instances"] > 1:  # An added replica streams from another one.
+            parts["autoscaling"]["replicas"] = {"maxInstances": 3}
         return cluster_manifest("orders", size="2Gi", deletionPolicy="Delete", **parts, **site_spec)
 
     def dependants(self, cluster: Cluster) -> list[Object]:
@@ -71,11 +75,18 @@ class Repository:
             *self._migration(),
             *_reader("analyst", database="app"),
             *_reader("dashboard", database="metrics"),
+            self._rotated("app"),
+            self._rotated("worker", preset="read-write"),
             _of_orders("SearchIndex", "items", table="item", target=target, deletionPolicy="Delete"),
             # Only its immediate backup runs during the test.
             _of_orders("BackupSchedule", "yearly", method="physical", cron="0 2 1 7 *"),
             self._application(),
         ]
+
+    def _rotated(self, name: str, **spec: object) -> Object:
+        role = _of_orders("DatabaseRole", name, name=name, password={"rotateEveryDays": 30}, **spec)
+        role["metadata"]["annotations"] = {"matriarch.dev/rotate": str(self.rotation)}
+        return role
 
     def _migration(self) -> list[Object]:
         name = f"migrations-{len(self.migrations)}"

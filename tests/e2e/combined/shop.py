@@ -21,6 +21,7 @@ from tests.e2e.combined import clients
 from tests.e2e.combined.clients import Sale
 from tests.e2e.combined.manifests import Repository
 from tests.e2e.inside import VOLUME, PodShell
+from tests.e2e.recover.logins import Login
 from tests.e2e.sqlite_cluster.application import matriarch
 from tests.health.surfaces import problems_of
 
@@ -45,6 +46,8 @@ class Shop:
     standby: Site
     sales: list[Sale] = field(default_factory=list)
     """What every part should hold."""
+    logins: list[Login] = field(default_factory=list)
+    """What clients have read from the Secrets, before and after a rotation. They read none again."""
     price: Decimal = Decimal(10)
     """The price of the last sale. Each has its own."""
 

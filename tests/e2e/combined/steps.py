@@ -13,10 +13,19 @@ from dev.clients.kubectl import Object, condition, has_condition, wait
 from dev.clients.product import API_VERSION, Cluster, Database, one_shot, resource
 from tests.e2e.combined import clients
 from tests.e2e.combined.manifests import BUCKET
-from tests.e2e.combined.shop import TIMEOUT, Shop, check_problems, wait_equal, wait_replayed, wait_rolled_out
+from tests.e2e.combined.shop import (
+    STANDING_BY,
+    TIMEOUT,
+    Shop,
+    check_problems,
+    wait_equal,
+    wait_replayed,
+    wait_rolled_out,
+)
 from tests.e2e.inside import PodShell, crash_instance
 from tests.e2e.migration_resource.shop import step_names
 from tests.e2e.operations import run_drill
+from tests.e2e.recover.logins import check_logins, login_in
 from tests.e2e.recover.sites import Sites, copy_secret
 
 SYNCED_SLOTS = "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary"
@@ -43,6 +52,20 @@ def _add_standby(shop: Shop) -> None:
     standby.wait_ready(timeout=TIMEOUT)
     copy_secret(standby, "orders-replica-tls", primary, "peer")
     shop.apply(shop.primary)
+
+
+def rotate_passwords(shop: Shop) -> None:
+    """The former logins stay valid for the rest of the test."""
+    cluster = shop.primary.cluster
+    secrets = {"app": "orders-app", "worker": "worker-credentials"}
+    former = {role: cluster.kubectl.secret(secret, cluster.namespace) for role, secret in secrets.items()}
+    shop.repository.rotation += 1
+    for site in shop.sites:
+        shop.apply(site)
+    for role, secret in secrets.items():
+        username = former[role]["username"]
+        following = f"{role}_login_b" if username.endswith("_a") else f"{role}_login_a"
+        shop.logins += [login_in(cluster, secret, following), (username, former[role]["password"])]
 
 
 def migrate(shop: Shop) -> None:
@@ -111,14 +134,15 @@ def switch_sites(shop: Shop) -> None:
     former = shop.primary.cluster
     promoted = shop.standby.cluster
     earlier_warnings = _warnings(shop)
-    command = ("site", "switchover", "-n", promoted.namespace, "--from-namespace", former.namespace, "--yes")
-    report = Sites(former, promoted, former.kubectl.kubeconfig).run(*command)
+    command = ("site", "switchover", "-n", promoted.namespace, "--from-namespace", former.namespace)
+    report = Sites(former, promoted, former.kubectl.kubeconfig).run(*command, "--service", "db", "--yes")
     assert (report["state"], report["dataLoss"]["seconds"]) == ("Complete", 0)
 
     shop.primary, shop.standby = shop.standby, shop.primary
     for site in shop.sites:
         site.cached.clear()
         shop.wait_ready(site)
+        check_logins(site.cluster, *shop.logins)
     _archive_now(promoted)  # By then its archiver has judged the demoted site's last segment.
     warnings = [message for name, message in _warnings(shop).items() if name not in earlier_warnings]
     assert warnings == []
@@ -231,3 +255,22 @@ def delete_search_index(shop: Shop) -> None:
     assert database.rows("SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'") == []
     assert database.rows("SELECT pubname FROM pg_publication") == []
     assert database.rows("SELECT rolname FROM pg_roles WHERE rolname ~ '^matriarch_search'") == []
+
+
+def lose_primary_site(shop: Shop) -> None:
+    """The surviving site has never had the clients' passwords in its own Secrets."""
+    lost = shop.primary.cluster
+    survivor = shop.standby.cluster
+    wait_replayed(lost, survivor)
+    lost.kubectl.delete("databasecluster", "orders", lost.namespace, "--cascade=foreground", timeout=TIMEOUT)
+    wait("the stream to end", lambda: not survivor.status()["replica"].get("streaming"), timeout=TIMEOUT)
+    command = ("site", "failover", "-n", survivor.namespace, "--service", "db", "--yes")
+    assert Sites(lost, survivor, lost.kubectl.kubeconfig).run(*command)["state"] == "Complete"
+
+    def is_reconciled(name: str) -> bool:
+        role = survivor.kubectl.require("databaserole", name, survivor.namespace)
+        return condition(role, "Ready").get("reason") not in STANDING_BY
+
+    wait("the roles after the promotion", lambda: all(map(is_reconciled, ("app", "worker"))), timeout=TIMEOUT)
+    check_logins(survivor, *shop.logins)
+    assert PodShell(survivor, "orders-1").sql("SELECT count(*) FROM item") == str(len(shop.sales))

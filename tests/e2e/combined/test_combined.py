@@ -1,7 +1,7 @@
 """Features that work alone also work together.
 
-One cluster has a WAL archive, a pooler, roles, a cache, a SearchIndex, a hypertable, a graph and a second site. After
-each step, clients read every part at both sites, and `status` must list no problem.
+One cluster has a WAL archive, autoscaling, a pooler, rotated roles, a cache, a SearchIndex, a hypertable, a graph and
+a second site. After each step, clients read every part at both sites, and `status` must list no problem.
 """
 
 from datetime import UTC, datetime
@@ -21,6 +21,7 @@ pytestmark = pytest.mark.timeout(2600, func_only=True)
 
 STEPS = (
     steps.create_sites,
+    steps.rotate_passwords,
     steps.migrate,
     steps.fail_over,
     steps.switch_sites,
@@ -46,3 +47,4 @@ def test_every_part_has_the_right_data_after_each_step(shop):
         step(shop)
         shop.check(step.__name__)
     steps.delete_search_index(shop)
+    steps.lose_primary_site(shop)

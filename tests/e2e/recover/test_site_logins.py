@@ -6,17 +6,15 @@ import json
 
 import pytest
 
-from dev.clients.kubectl import Kubectl, KubectlError, condition, wait
+from dev.clients.kubectl import Kubectl, condition, wait
 from dev.clients.product import Cluster, resource
 from tests.e2e.inside import PodShell, condition_of
+from tests.e2e.recover.logins import TIMEOUT, check_logins, check_refused, login_in
 from tests.e2e.recover.sites import Sites, copy_secret, other_namespace, replica_spec
 
 __all__ = ["other_namespace"]
 
 pytestmark = pytest.mark.timeout(600)
-
-Login = tuple[str, str]
-TIMEOUT = 90
 
 
 def declare(site: Cluster, name: str, *, rotate: str, **password: int) -> None:
@@ -25,38 +23,11 @@ def declare(site: Cluster, name: str, *, rotate: str, **password: int) -> None:
     site.kubectl.apply(role, namespace=site.namespace)
 
 
-def login_in(site: Cluster, secret: str, username: str) -> Login:
-    """Wait until the Secret has this user name, and return its login."""
-
-    def read() -> Login | None:
-        data = site.kubectl.secret(secret, site.namespace)
-        return (username, data["password"]) if data["username"] == username else None
-
-    return wait(f"{username} in {secret}", read, timeout=TIMEOUT)
-
-
 def wait_role(site: Cluster, name: str, reason: str) -> None:
     def has_reason() -> bool:
         return condition(site.kubectl.require("databaserole", name, site.namespace), "Ready").get("reason") == reason
 
     wait(f"{reason} of {name} in {site.namespace}", has_reason, timeout=TIMEOUT)
-
-
-def connect(site: Cluster, service: str, login: Login) -> bool:
-    """Log in from inside the site, whose DNS resolves the stable names. Raises KubectlError if that fails."""
-    url = f"postgresql://{login[0]}:{login[1]}@{service}.{site.namespace}.svc/app?sslmode=require&connect_timeout=10"
-    return PodShell(site, "orders-1").run("psql", url, "-XAtc", "SELECT pg_is_in_recovery()") == "f"
-
-
-def check_logins(site: Cluster, *logins: Login) -> None:
-    for service in ("db", "db-pooler"):
-        wait(f"the primary behind {service}", lambda name=service: connect(site, name, logins[0]), timeout=TIMEOUT)
-        assert all(connect(site, service, login) for login in logins)
-
-
-def check_refused(site: Cluster, login: Login) -> None:
-    with pytest.raises(KubectlError, match="authentication failed"):
-        connect(site, "db", login)
 
 
 def test_logins_survive_a_switchover_and_a_failover(kubectl: Kubectl, namespace: str, other_namespace: str) -> None:

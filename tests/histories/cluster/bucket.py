@@ -9,10 +9,11 @@ from fnmatch import fnmatch
 
 from dev.servers.s3 import S3Server
 
-_READ = "s3:GetObject"
+READ = "s3:GetObject"
+WRITE = "s3:PutObject"
 _ACTIONS = (
-    _READ,
-    "s3:PutObject",
+    READ,
+    WRITE,
     "s3:DeleteObject",
     "s3:ListBucket",
     "s3:ListBucketMultipartUploads",
@@ -46,11 +47,11 @@ class Bucket:
         self._client.put_object(Bucket=self.name, Key=key, Body=bytes(content))
 
     @contextlib.contextmanager
-    def denying_reads(self) -> Iterator[None]:
-        """The cluster can still list and write, as after a change to the policy of a KMS key."""
+    def denying(self, action: str) -> Iterator[None]:
+        """The cluster keeps its other permissions, and the server keeps running for other histories."""
         usual = self._client.get_bucket_policy(Bucket=self.name)["Policy"]
         policy = json.loads(usual)
-        policy["Statement"] = [statement for statement in policy["Statement"] if _READ not in statement["Action"]]
+        policy["Statement"] = [statement for statement in policy["Statement"] if action not in statement["Action"]]
         self._client.put_bucket_policy(Bucket=self.name, Policy=json.dumps(policy))
         try:
             yield

@@ -5,20 +5,21 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import replace
-from functools import partial
 
 from dev.clients.kubectl import has_condition, wait
+from dev.clients.product import Cluster
 from tests.e2e.inside import crash_instance
 from tests.histories import events
-from tests.histories.cluster import laws
+from tests.histories.cluster import laws, volumes
+from tests.histories.cluster.bucket import READ, WRITE
 from tests.histories.cluster.machine import NAME, PATIENCE, RARELY
 from tests.histories.cluster.restores import good_backups, in_kubernetes
 from tests.histories.databases import SCHEMA
-from tests.histories.laws import choose_time, looking_is_harmless
+from tests.histories.laws import check_restore, choose_time, looking_is_harmless
 from tests.histories.record import NO_DATABASE, Change
 from tests.histories.restores import Outcome, Request, record_replacement
 from tests.histories.verdicts import judge
-from tests.histories.world import Law, World
+from tests.histories.world import DatabaseLost, Law, World
 
 ddl = events.ddl
 
@@ -26,6 +27,7 @@ ddl = events.ddl
 def begin(world: World) -> None:
     """Precedes every history."""
     world.machine.apply()
+    world.machine.declare(rotation=0)
     with world.changing():
         world.machine.database.sql(SCHEMA)
     schedule(world, "rarely")  # The first backup starts at once.
@@ -40,15 +42,21 @@ def write(world: World) -> None:
 
 def failover(world: World) -> None:
     """The last commit is in the open segment, which only the next primary can archive."""
-    cluster = world.machine.cluster
     world.suspects.append(world.write())
+    _crash_primary(world.machine.cluster)
+    _settle_without_loss(world)
+
+
+def _crash_primary(cluster: Cluster) -> None:
     epoch = cluster.epoch()
     crashed = cluster.primary
     crash_instance(cluster, crashed)
-    read_pod = partial(cluster.kubectl.get, "pod", crashed, cluster.namespace)
+
+    def has_new_pod() -> bool:
+        return has_condition(cluster.kubectl.get("pod", crashed, cluster.namespace), "Ready")
+
     wait("another epoch", lambda: cluster.epoch() > epoch, timeout=PATIENCE, show=cluster.describe)
-    wait("the new Pod", lambda: has_condition(read_pod(), "Ready"), timeout=PATIENCE, poll=1)
-    _settle_without_loss(world)
+    wait("the new Pod", has_new_pod, timeout=PATIENCE, poll=1, show=cluster.describe)
 
 
 def switchover(world: World) -> None:
@@ -96,6 +104,49 @@ def apply_again(world: World, volumes: str) -> None:
     world.window_since = world.now()
 
 
+def hibernate(world: World) -> None:
+    """The stated time must be true while nothing runs."""
+    machine = world.machine
+    cluster = machine.cluster
+    world.suspects.append(world.write())
+    cluster.patch({"hibernate": True})
+    wait("hibernation", lambda: has_condition(cluster.get(), "Hibernated"), timeout=PATIENCE, show=cluster.describe)
+    world.statement = laws.read_statement(machine)
+    check_restore(world, Request())
+    cluster.patch({"hibernate": False})
+    _settle_without_loss(world)
+
+
+def fill_volumes(world: World) -> None:
+    """Another file takes the free space until writes are refused. Autoscaling may add more meanwhile."""
+    world.suspects.append(world.write())
+    with volumes.leaving_free(world.machine, 16 * volumes.MIB):
+        volumes.write_until_refused(world.machine)
+    _expect_writes(world, "after space was freed")
+
+
+def outage(world: World, meanwhile: str) -> None:
+    """The bucket refuses writes until WAL has filled the volumes, and then the primary may have a `failover`."""
+    machine = world.machine
+    world.suspects.append(world.write())
+    with volumes.leaving_free(machine, 200 * volumes.MIB):
+        with machine.bucket.denying(WRITE):
+            volumes.write_until_refused(machine, closing_segments=True)
+            if meanwhile == "failover":
+                _crash_primary(machine.cluster)
+        _expect_writes(world, "after an outage of the store")
+
+
+def _expect_writes(world: World, when: str) -> None:
+    began = world.now()
+    if not volumes.await_write(world.machine):
+        world.report(Law.PROTECTION_REPAIRS_ITSELF, f"writes stay stopped {when}", world.machine.cluster.describe())
+        raise DatabaseLost
+    world.machine.log(f"Writes resumed {world.now() - began:.0f} s {when}.")
+    _settle_without_loss(world)
+    world.is_disturbed = True
+
+
 def _settle_without_loss(world: World) -> None:
     world.machine.await_settled()
     if world.machine.database.state() != world.record.changes[-1].state:
@@ -117,6 +168,10 @@ def backup(world: World, how: str) -> None:
 def schedule(world: World, when: str) -> None:
     """Backups that run `often` overlap the other events, and so does their retention."""
     world.machine.apply_schedule("*/4 * * * *" if when == "often" else RARELY)
+
+
+def rotate_passwords(world: World) -> None:
+    world.machine.declare(rotation=world.next_serial())
 
 
 def delete_backup_resources(world: World) -> None:
@@ -168,7 +223,7 @@ def damage(world: World, how: str, kind: str) -> None:
     world.damage.injected += 1
     world.is_disturbed = True
     if how == "deny":
-        with machine.bucket.denying_reads():
+        with machine.bucket.denying(READ):
             deadline = world.now() + laws.NOTICE_SECONDS
             if not laws.await_statement(world, lambda now: now.until is now.served_until is None, deadline):
                 world.report(Law.KNOWN_DAMAGE_COUNTS, "a time is stated without access", str(world.statement))

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import time
 from collections.abc import Callable
 
+import asyncpg
+
 from matriarch.decide.backup.recovery_point import recovery_windows
 from tests.histories import laws
-from tests.histories.cluster.machine import NAME, PATIENCE, ClusterMachine
+from tests.histories.cluster.machine import NAME, PATIENCE, PINNED_VERSION, ClusterMachine, connect
 from tests.histories.cluster.restores import ENTRIES, in_kubernetes
 from tests.histories.record import as_text, from_text
 from tests.histories.restores import Request, by_command
@@ -30,6 +33,7 @@ def check_all(world: World, earlier: list[Range]) -> None:
         laws.window_stays(world, earlier)
         laws.stated_is_restorable(world)
     protection_repairs_itself(world)
+    needs_no_repair(world)
     if world.step % 10 == 0 and world.step > 0:
         request = Request(time=world.random.choice([None, laws.choose_time(world)]))
         with laws.looking_is_harmless(world):
@@ -96,6 +100,22 @@ def protection_repairs_itself(world: World) -> None:
     if world.damage.is_unrepaired:
         world.window_since = world.now()
     world.is_disturbed = world.damage.is_unrepaired = world.damage.must_be_reported = False
+
+
+def needs_no_repair(world: World) -> None:
+    """Each Secret logs in, directly and pooled, and the extension has its version. Only damage leaves a problem."""
+    machine = world.machine
+    version = "SELECT extversion FROM pg_extension WHERE extname = 'hstore'"
+    for secret, key in itertools.product((f"{NAME}-app", "reader-credentials"), ("uri", "pooler-uri")):
+        try:
+            if (found := connect(machine.cluster, secret, key).value(version)) != PINNED_VERSION:
+                world.report(Law.COMMANDS_WORK, "the extension has another version", str(found))
+        except asyncpg.PostgresError as error:
+            world.report(Law.COMMANDS_WORK, f"the {key} of {secret} does not log in", str(error))
+    if world.damage.injected or not world.statement.problems:
+        return
+    if not await_statement(world, lambda statement: not statement.problems, world.now() + NOTICE_SECONDS):
+        world.report(Law.COMMANDS_WORK, "a sound cluster has a problem", str(world.statement.problems))
 
 
 def await_statement(world: World, is_reached: Callable[[Statement], object], deadline: float) -> bool:

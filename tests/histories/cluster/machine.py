@@ -7,10 +7,11 @@ import os
 import secrets
 from pathlib import Path
 
-from dev.clients.kubectl import Kubectl, Object, condition, wait
-from dev.clients.product import Cluster, resource, s3_store
+from dev.clients.kubectl import Kubectl, Object, has_condition, wait
+from dev.clients.product import Cluster, Database, resource, s3_store
 from dev.clusters import cluster as kubernetes
 from dev.clusters.ownership import own_namespace
+from matriarch.api.role import ROTATE
 from tests.compat.release import Checkout
 from tests.e2e.bootstrap.lost_namespace import core_object
 from tests.histories import databases
@@ -25,10 +26,11 @@ KUBERNETES = os.environ.get("TEST_CLUSTER", "test")
 NAME = "shop"  # of the cluster, and of its schedule
 PATIENCE = 600.0  # seconds for one operation, beside other histories
 RARELY = "0 0 1 1 *"
+PINNED_VERSION = "1.6"  # of hstore, which is not the default
 
 
 class ClusterDatabase:
-    """Reads and writes as the application does, with the cluster's Secret."""
+    """Reads and writes as the application does, with the cluster's Secret. Writes pass the pooler."""
 
     def __init__(self, cluster: Cluster, spare: Postgres) -> None:
         self.copy_url = spare.url(database="copy")
@@ -36,7 +38,7 @@ class ClusterDatabase:
         self._spare = spare
 
     def sql(self, script: str) -> None:
-        self._cluster.database().execute(script)
+        connect(self._cluster, f"{NAME}-app", "pooler-uri").execute(script)
 
     def state(self) -> State:
         return state_of(self._cluster)
@@ -49,6 +51,11 @@ class ClusterDatabase:
 
     def drop_replaced(self) -> None:
         """A Restore does that itself."""
+
+
+def connect(cluster: Cluster, secret: str, key: str) -> Database:
+    uri = cluster.kubectl.secret(secret, cluster.namespace)[key]
+    return Database(uri, cluster.kubectl.resolve(uri))
 
 
 def state_of(cluster: Cluster) -> State:
@@ -71,6 +78,9 @@ class ClusterMachine:
         self.cluster = Cluster(self.kubectl, self.namespace, NAME)
         self.spec: Object = {
             "instances": 2,
+            "size": "600Mi",
+            "autoscaling": {"storage": {"maxSize": "800Mi"}, "replicas": {"maxInstances": 4}},
+            "pooler": {"instances": 1},
             "parameters": {},
             "backup": {
                 "stores": [s3_store("offsite", self.bucket.name, self.bucket.endpoint, "s3")],
@@ -119,11 +129,29 @@ class ClusterMachine:
         }
         self.kubectl.apply(resource("BackupSchedule", NAME, spec), namespace=self.namespace)
 
+    def declare(self, rotation: int) -> None:
+        """Apply the Database and the roles. A new number requests new passwords."""
+        extensions = [{"name": "hstore", "version": PINNED_VERSION}]
+        manifests = [resource("Database", "app", {"cluster": NAME, "extensions": extensions})]
+        for name, preset in (("app", {}), ("reader", {"preset": "read-only"})):
+            spec = {"cluster": NAME, "name": name, "password": {"rotateEveryDays": 30}, **preset}
+            manifests.append(resource("DatabaseRole", name, spec, annotations={ROTATE: str(rotation)}))
+        self.kubectl.apply(*manifests, namespace=self.namespace)
+
+        def is_applied() -> bool:
+            roles = self.kubectl.list("databaserole", self.namespace)
+            requests = {role.get("status", {}).get("password", {}).get("rotationRequest") for role in roles}
+            database = self.kubectl.require("databases.matriarch.dev", "app", self.namespace)
+            return requests == {str(rotation)} and has_condition(database, "Ready")
+
+        wait("the Database and the roles", is_applied, timeout=PATIENCE, poll=1)
+
     def await_settled(self) -> None:
         """Wait until every instance is ready, and no rollout or switchover is left to do."""
 
         def is_settled() -> bool:
-            return condition(self.cluster.wait_ready(timeout=PATIENCE), "Reconciling").get("status") != "True"
+            cluster = self.cluster.wait_ready(timeout=PATIENCE)
+            return has_condition(cluster, "PoolerAvailable") and not has_condition(cluster, "Reconciling")
 
         wait("the end of the rollout", is_settled, timeout=PATIENCE, poll=1, show=self.cluster.describe)
 
@@ -135,7 +163,7 @@ class ClusterMachine:
         self.delete("pvc,lease", "-l", f"matriarch.dev/cluster={name}")
 
     def _remove_namespace(self) -> None:
-        kinds = "databasecluster,backupschedule,backup,restore"
+        kinds = "databasecluster,backupschedule,backup,restore,databaserole,databases.matriarch.dev"
         self.log(self.kubectl.run("get", kinds, "-n", self.namespace))
         self.delete(kinds, "--all")
         self.kubectl.run("delete", "namespace", self.namespace, "--wait=false")
