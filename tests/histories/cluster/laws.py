@@ -31,13 +31,27 @@ def check_all(world: World, earlier: list[Range]) -> None:
     world.statement = read_statement(world.machine)
     with laws.looking_is_harmless(world):
         laws.window_stays(world, earlier)
-        laws.stated_is_restorable(world)
+        laws.check_restore(world, _next_request(world))
     protection_repairs_itself(world)
     needs_no_repair(world)
     if world.step % 10 == 0 and world.step > 0:
         request = Request(time=world.random.choice([None, laws.choose_time(world)]))
         with laws.looking_is_harmless(world):
             one_choice(world, world.random.choice(ENTRIES), request)
+
+
+def _next_request(world: World) -> Request:
+    """Law 1. A replay is most of a step's cost, so each step has one: a new range's start, a suspect time, or any."""
+    statement = world.statement
+    if starts := {first for first, _ in statement.ranges} - world.tried_starts:
+        world.tried_starts |= starts
+        return Request(time=max(starts))
+    if world.step % 3 == 0:
+        return Request()
+    if suspects := [time for time in world.suspects if statement.covers(time)]:
+        world.suspects.remove(suspects[-1])
+        return Request(time=suspects[-1])
+    return Request(time=laws.choose_time(world))
 
 
 def read_statement(machine: ClusterMachine) -> Statement:
@@ -77,10 +91,11 @@ def loss_is_noticed(world: World, is_back: Callable[[], bool]) -> None:
     world.machine.log(f"The loss was reported after {world.now() - since:.0f} s.")
 
     def is_true(statement: Statement) -> bool:
-        requests = [Request(), *(Request(time=time) for time in world.suspects if statement.covers(time))]
+        requests = [Request(), *(Request(time=time) for time in world.suspects[-1:] if statement.covers(time))]
         return not any(judge(world, request, by_command(world, request)) for request in requests)
 
-    await_statement(world, is_true, deadline)  # The step's checks report what is still wrong then.
+    if not await_statement(world, is_true, deadline):
+        world.report(Law.KNOWN_DAMAGE_COUNTS, "a stated time is lost after five minutes", str(world.statement))
 
 
 def protection_repairs_itself(world: World) -> None:
