@@ -708,6 +708,31 @@ spec:
                         x-kubernetes-list-type: atomic
                         items:
                           type: string
+                deployHistory:
+                  description: The latest entries of `deployed` from all runs, newest first. A restore does not remove any.
+                  maxItems: 50
+                  type: array
+                  x-kubernetes-list-type: atomic
+                  items:
+                    description: A migration that a run applied.
+                    required:
+                      - name
+                      - run
+                    type: object
+                    properties:
+                      name:
+                        description: 'For `tool: command`, the image.'
+                        type: string
+                      run:
+                        description: The number of the run.
+                        type: integer
+                      deployedAt:
+                        description: When the run began its deploy.
+                        format: date-time
+                        type: string
+                      backup:
+                        description: The Backup taken before that deploy. Retention may have deleted it since.
+                        type: string
                 invalidIndexes:
                   description: Indexes that an interrupted CREATE INDEX CONCURRENTLY left unusable.
                   maxItems: 100

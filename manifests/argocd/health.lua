@@ -47,6 +47,7 @@ local worth = {
   ImportHealthy = "False",
   Restorable = "False",
   MigrationsApplied = "False",
+  Migrating = "True",
   SearchIndexesCurrent = "False",
 }
 local found, notes = {}, {}

@@ -16,7 +16,10 @@ from playwright.async_api import Browser, Route, expect
 
 from dev.clients.kubectl import wait
 from matriarch.common.reasons import Reason
+from matriarch.controller.cluster import dependants
+from matriarch.controller.queue import Key
 from matriarch.kube.client import Object
+from matriarch.sql.lock_holders import describe_migration_lock
 from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import SYSTEM, World, backup_result, failed_result
 from tests.apiserver.jobs.restores import FILE, complete_verify_job, create_cluster_with_backup, restore_result
@@ -104,6 +107,36 @@ async def open_orders(tab: Tab, world: World, page: str = "overview", verbs: str
 async def only(world: World, kind: str) -> Object:
     (found,) = await world.kube.list(kind, world.namespace)
     return found
+
+
+async def test_a_release_shows_its_step_and_what_it_waits_for(world: World, tab: Tab) -> None:
+    await world.create_cluster()
+    await world.create("Migration", "shop", {"cluster": "orders", "source": {"image": {"name": "shop:2"}}})
+    message = describe_migration_lock([(4711, "app", MARKUP, datetime.now(UTC))])
+    ready = {"type": "Ready", "status": "False", "reason": "WaitingForLock", "message": message}
+    await set_status(
+        world,
+        "Migration",
+        "shop",
+        observedGeneration=1,
+        phase="Running",
+        conditions=[ready | {"lastTransitionTime": ago()}],
+        run={"number": 2, "revision": "r", "startedAt": ago(minutes=1), "step": "Check"},
+        steps=[{"name": "Check", "state": "running"}],
+        history={"appliedCount": 1, "pendingCount": 0},
+        deployHistory=[{"name": "0001_init", "run": 1, "deployedAt": ago(days=2), "backup": "orders-migrate-1"}],
+    )
+    await dependants.reconcile_dependants(Key(dependants.KIND, world.namespace, "orders"), world.env)
+
+    await open_orders(tab, world, verbs="get,list")
+    main = tab.page.locator("main")
+    await expect(main).to_contain_text("pg_terminate_backend(4711)")
+    await expect(main.locator(".notice", has_text="Release.")).to_contain_text("step Check")
+    await tab.open("migrations")
+    await expect(tab.card("shop").locator(".badge")).to_have_text(["Waiting for lock", "Running"])
+    await expect(tab.card("shop").locator(".notice")).to_contain_text("pg_terminate_backend(4711)")
+    await expect(tab.page.get_by_role("group", name="History")).to_contain_text("orders-migrate-1")
+    await tab.audit("migrations-waiting")
 
 
 async def test_every_page_is_accessible_and_shows_markup_as_text(world: World, tab: Tab) -> None:

@@ -30,6 +30,8 @@ from matriarch.api.model import (
 from matriarch.api.restore import ApplicationSelector
 from matriarch.api.status import AGE, MESSAGE, READY, Failure, Status, StepStatus
 
+MAX_DEPLOY_HISTORY = 50
+
 MigrationName = Annotated[str, Field(min_length=1, max_length=255)]
 Strings = Annotated[list[str], Field(max_length=100, json_schema_extra=LIST_ATOMIC)]
 
@@ -269,6 +271,19 @@ class MigrationTiming(Model):
 Timings = Annotated[list[MigrationTiming], Field(max_length=100, json_schema_extra=LIST_ATOMIC)]
 
 
+class DeployedMigration(Model):
+    """A migration that a run applied."""
+
+    name: str
+    """For `tool: command`, the image."""
+    run: int
+    """The number of the run."""
+    deployed_at: Time | None = None
+    """When the run began its deploy."""
+    backup: str | None = None
+    """The Backup taken before that deploy. Retention may have deleted it since."""
+
+
 class MigrationRun(Model):
     """The operator's record of the current or latest run."""
 
@@ -321,6 +336,10 @@ class MigrationStatus(Status):
     """The objects that the deploy may drop, because the rehearsal found that no data is lost with them."""
     deployed: Timings | None = None
     """The migrations that the run applied. Of many, the slowest are listed."""
+    deploy_history: (
+        Annotated[list[DeployedMigration], Field(max_length=MAX_DEPLOY_HISTORY, json_schema_extra=LIST_ATOMIC)] | None
+    ) = None
+    """The latest entries of `deployed` from all runs, newest first. A restore does not remove any."""
     invalid_indexes: Strings | None = None
     """Indexes that an interrupted CREATE INDEX CONCURRENTLY left unusable."""
     resolved: str | None = None

@@ -39,6 +39,7 @@ class ConditionType(StrEnum):
     LOGINS_SUCCEED = "LoginsSucceed"
     LOSSY_MAPPING = "LossyMapping"
     MAINTAINED = "Maintained"
+    MIGRATING = "Migrating"
     MIGRATIONS_APPLIED = "MigrationsApplied"
     OBJECTIVES_MET = "ObjectivesMet"
     OUTSIDE_WORK_TREE = "OutsideWorkTree"

@@ -49,7 +49,7 @@ _RESTORES = """
     TargetTooEarly TargetTooLate TargetExists TargetDeleted TargetTooSmall AnotherRestore DatabaseInUse
 """
 _WORK_ON_DATA = """
-    UpToDate InvalidIndexes MigrationChanged MigrationMissing DatabaseRestored
+    UpToDate CommandSucceeded WaitingForLock InvalidIndexes MigrationChanged MigrationMissing DatabaseRestored
     WaitingForTables WaitingForRestart WaitingForExtensions MissingRole
     DamageFound WindowMissed TaskFailed TaskUnfinished InvalidWindow
     Streaming CatchingUp TableMissing ColumnMissing NoPrimaryKey RowsLeftOut WalCapExceeded SlotInvalidated

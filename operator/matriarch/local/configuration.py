@@ -65,6 +65,7 @@ class Settings:
     backups: BackupPolicy
     migrations: Path | None = None
     tool: Tool = "prisma"
+    other_tool: str | None = None  # the project's migration tool, if its history cannot be read
     allow_restore: bool = False
     allow_cancel: bool = False
     databases: tuple[str, ...] = ()  # empty: those that the URL selects

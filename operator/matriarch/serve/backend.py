@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
@@ -16,14 +15,11 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.text_limits import MAX_ECHOED_INPUT
 from matriarch.insights.source import Source
 from matriarch.local.configuration import Settings
-from matriarch.migrations.database import open_database
-from matriarch.migrations.plan import read_plan
-from matriarch.migrations.source import read_migrations
 from matriarch.reports.activity import QUERY_RANGES, Activity, Cancellation, QueryList, sqlite_has_no_activity
 from matriarch.reports.forecast import Forecasts
 from matriarch.reports.health import Assessment
 from matriarch.reports.insights import History, Inspection, Report, Topic
-from matriarch.serve import responses, reviews
+from matriarch.serve import migrations, responses, reviews
 from matriarch.serve.backups import SCHEDULE, Backups
 from matriarch.serve.continuous import ContinuousBackup
 from matriarch.serve.database import Database
@@ -63,7 +59,7 @@ class LocalBackend:
         self._source = source
         self._operations = self.repository.operations
         self._starting_restore = asyncio.Lock()
-        self._migrations = self._cached_read(self._read_migrations, STATE_MAX_AGE)
+        self._migrations = self._cached_read(partial(migrations.read_state, settings), STATE_MAX_AGE)
         self.health = HealthReader(
             settings,
             database,
@@ -119,14 +115,14 @@ class LocalBackend:
 
     async def migrations(self, selection: Selection) -> models.Migrations:
         self._require_own_cluster(selection)
-        migrations = await self._migrations.get()
-        up_to_date = bool(migrations) and migrations[0]["upToDate"]
+        entries = await self._migrations.get()
+        state = await self.health.read(may_be_stale=True)
         return {
-            "assessment": (await self.health.read(may_be_stale=True)).assessment,
-            "upToDate": up_to_date,
+            "assessment": state.assessment,
+            "upToDate": bool(entries) and entries[0]["upToDate"],
             "cluster": self.name,
             "namespace": NAMESPACE,
-            "migrations": migrations,
+            "migrations": [migrations.with_backups(entry, state.stores) for entry in entries],
         }
 
     async def backups(self, selection: Selection, limit: int) -> models.Backups:
@@ -300,10 +296,3 @@ class LocalBackend:
         if operation is not None and operation.digest != request.digest:
             raise Refused("This Idempotency-Key was used by a different request: use a new key.", reason="KeyReused")
         return operation
-
-    async def _read_migrations(self) -> list[models.Migration]:
-        if (directory := self._settings.migrations) is None:
-            return []
-        source = await asyncio.to_thread(read_migrations, directory, self._settings.tool, environment=os.environ)
-        async with open_database(self._settings.url) as database:
-            return [responses.migration(str(directory), await read_plan(database, source), datetime.now(UTC))]

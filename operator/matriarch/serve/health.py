@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from matriarch.common.cache import Cached
@@ -29,6 +30,7 @@ class LocalState:
     conditions: tuple[Condition, ...]
     assessment: Assessment
     worst_store: StoreFacts
+    stores: Sequence[StoreFacts]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +61,7 @@ class HealthReader:
             continuous=self.continuous.state,
         )
         judged = await judge(self.settings, facts)
-        return LocalState(probe, judged.conditions, judged.assessment, judged.worst_store)
+        return LocalState(probe, judged.conditions, judged.assessment, judged.worst_store, stores)
 
     async def _probe(self) -> Probe | MatriarchError:
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from urllib.parse import quote
 
-from matriarch.migrations.plan import Plan
+from matriarch.decide.migration.deploy_backups import deploy_after_manifest
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.names import parse_timestamp
 from matriarch.repository.stored_backup import StoredBackup
@@ -63,6 +63,7 @@ def backup(cluster: str, operation: Operation) -> models.Backup:
         "defect": None,
         "store": None,
         "expires": None,
+        "beforeDeploy": deploy_after_manifest(body.schedule) if body else None,
         "progress": _progress(operation),
         "watch": f"{BACKUPS}/{quote(operation.name, safe='')}",
     }
@@ -97,31 +98,4 @@ def _progress(operation: Operation) -> models.Progress | None:
         "step": status.get("step"),
         "percent": status.get("percent"),
         "estimatedCompletion": status.get("estimatedCompletion"),
-    }
-
-
-def migration(name: str, plan: Plan, now: datetime) -> models.Migration:
-    applied = plan.names("Applied")
-    blocking = next((state for state in ("Failed", "Changed", "Missing") if plan.names(state)), None)
-    reason = "UpToDate" if plan.up_to_date else f"Migration{blocking or 'Pending'}"
-    summary = f"{len(applied)} of {len(plan.migrations)} migrations are applied."
-    outdated_state = "Failed" if blocking else "Pending"
-    return {
-        "name": name,
-        "upToDate": plan.up_to_date,
-        "state": "Ready" if plan.up_to_date else outdated_state,
-        "reason": reason,
-        "message": summary if plan.up_to_date else f"{summary} See `matriarch migrate status`.",
-        "checked": timestamp(now),
-        "backup": None,
-        "appliedCount": len(applied),
-        "pendingCount": len(plan.pending),
-        "latest": applied[-1] if applied else None,
-        "pending": list(plan.pending),
-        "failed": list(plan.names("Failed")),
-        "changed": list(plan.names("Changed")),
-        "missing": list(plan.names("Missing")),
-        "outOfOrder": [each.name for each in plan.migrations if each.out_of_order],
-        "invalidIndexes": list(plan.invalid_indexes),
-        "run": None,
     }

@@ -50,6 +50,7 @@ class Backup(TypedDict):
     defect: Annotated[str | None, "Why a complete backup does not count as good."]
     store: str | None
     expires: Annotated[Time | None, "When retention will delete the backup, if scheduled. Reported only in lists."]
+    beforeDeploy: Annotated[str | None, "If a deploy took this backup, what was pending then."]
     progress: Progress | None
     watch: Watch
 
@@ -152,9 +153,15 @@ class MigrationRun(TypedDict):
     deployed: Annotated[list[MigrationTiming], "Of many, the slowest."]
 
 
+class DeployedMigration(TypedDict):
+    name: Annotated[str, "For `tool: command`, the image."]
+    deployed: Time | None
+    backup: Annotated[str | None, "The backup taken before that deploy."]
+
+
 class Migration(TypedDict):
     name: Annotated[str, "The name of the Migration resource."]
-    upToDate: bool
+    upToDate: Annotated[bool, "Always false for a tool whose history cannot be read. See `state` then."]
     state: State
     reason: str | None
     message: str
@@ -169,12 +176,14 @@ class Migration(TypedDict):
     missing: Names
     outOfOrder: Names
     invalidIndexes: Names
+    findings: Annotated[list[StatementFinding], "About the statements of the pending migrations."]
+    history: Annotated[list[DeployedMigration], "The latest 50, newest first. In Kubernetes, those it has deployed."]
     run: Annotated[MigrationRun | None, "The current or latest run. `matriarch serve` has none."]
 
 
 class Migrations(TypedDict):
     assessment: Assessment
-    upToDate: Annotated[bool, "Whether the cluster has Migrations, and all of them are deployed."]
+    upToDate: Annotated[bool, "Whether the cluster has Migrations, and each of them is `upToDate`."]
     cluster: str
     namespace: str
     migrations: list[Migration]

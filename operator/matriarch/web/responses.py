@@ -13,6 +13,8 @@ from matriarch.decide.backup.record import (
     verified_backup_ids,
 )
 from matriarch.decide.health.cluster import assess_cluster
+from matriarch.decide.migration.deploy_backups import deploy_after_resource
+from matriarch.decide.migration.progress import is_history_outdated
 from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
 from matriarch.web import models
@@ -63,6 +65,7 @@ def backup(
         "defect": record.defect.message if record.defect else None,
         "store": record.store or obj["spec"].get("store"),
         "expires": (expiring or {}).get(file or ""),
+        "beforeDeploy": deploy_after_resource(obj),
         "progress": _progress(status),
         "watch": address(obj),
     }
@@ -174,10 +177,15 @@ def _migration(obj: Object) -> models.Migration:
     status = status_of(obj)
     ready = _condition(obj, "Ready")
     current = status.get("observedGeneration") == obj["metadata"]["generation"]
-    history = status.get("history") or {}
+    history = {} if is_history_outdated(obj) else status.get("history") or {}
+    findings: list[models.StatementFinding] = [
+        {"migration": finding["migration"], "kind": finding["kind"], "message": finding["message"]}
+        for finding in status.get("findings") or ()
+    ]
+    has_readable_history = obj["spec"].get("tool") != "command"
     return {
         "name": obj["metadata"]["name"],
-        "upToDate": current and ready.get("status") == "True",
+        "upToDate": has_readable_history and current and ready.get("status") == "True",
         "state": (status.get("phase") if current else None) or "Pending",
         "reason": ready.get("reason"),
         "message": ready.get("message") or "",
@@ -192,12 +200,14 @@ def _migration(obj: Object) -> models.Migration:
         "missing": history.get("missing") or [],
         "outOfOrder": history.get("outOfOrder") or [],
         "invalidIndexes": status.get("invalidIndexes") or [],
+        "findings": findings if history.get("pendingCount") else [],
+        "history": [
+            {"name": entry["name"], "deployed": entry.get("deployedAt"), "backup": entry.get("backup")}
+            for entry in status.get("deployHistory") or ()
+        ],
         "run": {
             "steps": _steps(status),
-            "findings": [
-                {"migration": finding["migration"], "kind": finding["kind"], "message": finding["message"]}
-                for finding in status.get("findings") or ()
-            ],
+            "findings": findings,
             "warnings": history.get("warnings") or [],
             "rehearsal": [_rehearsed(timing) for timing in status.get("rehearsal") or ()],
             "deployed": [

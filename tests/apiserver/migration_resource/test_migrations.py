@@ -156,7 +156,7 @@ async def test_a_second_migration_waits_for_the_first(world):
 async def test_the_users_command_gets_its_secrets_only_for_the_deploy_and_runs_once(world):
     variable = {"name": "KEY", "value": "copy", "secretKeyRef": {"name": "app-key", "key": "key"}}
     await start_migration(world, tool="command", command=["echo", "$(HOME)"], env=[variable], rehearse=True)
-    await reconcile_until(world, "UpToDate", migration_result(0))
+    await reconcile_until(world, "CommandSucceeded", migration_result(0))
 
     jobs = {job["metadata"]["name"].split("-")[1]: job["spec"] for job in await world.jobs()}
     assert [name for name, spec in jobs.items() if "app-key" in str(spec)] == ["deploy"]

@@ -151,7 +151,7 @@ def test_a_backfill_under_row_security_changes_every_row_or_fails(make_shop, app
     fill = "ALTER TABLE item ADD label text; UPDATE item SET label = legacy"
     shop.deploy("CommandFailed", **command(fill), backup=no_backup)
     lifted = f"ALTER TABLE item NO FORCE ROW LEVEL SECURITY; {fill}; ALTER TABLE item FORCE ROW LEVEL SECURITY"
-    shop.deploy("UpToDate", **command(lifted))
+    shop.deploy("CommandSucceeded", **command(lifted))
     shop.cluster.database().execute("ALTER TABLE item ALTER label SET NOT NULL")
     assert shop.cluster.database().value("SELECT count(*) FROM item") == 0
     assert shop.cluster.database().value("SELECT count(*) FROM pg_roles WHERE rolname = 'migration_by_matriarch'") == 0
@@ -241,7 +241,7 @@ def test_sqlite_is_rehearsed_and_restored_too(make_shop, application_image):
         "db.execute('ALTER TABLE item ADD note text')"
     )
     command = {"tool": "command", "command": ["python", "-c", code]}
-    shop.deploy("UpToDate", source={"image": {"name": application_image}}, rehearse=True, **command)
+    shop.deploy("CommandSucceeded", source={"image": {"name": application_image}}, rehearse=True, **command)
 
 
 def test_a_physical_backup_is_incremental_after_the_stop_and_restores_the_last_write(make_shop):

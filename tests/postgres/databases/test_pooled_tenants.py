@@ -12,6 +12,8 @@ from matriarch.agent.pooler.console import first_login
 from matriarch.insights.postgresql.own_work import is_workload
 from matriarch.local.audit import audit_url
 from matriarch.postgres.config.pgbouncer import _RESET
+from matriarch.sql.lock_holders import MIGRATION_LOCK, MIGRATION_LOCK_HOLDER, describe_migration_lock
+from tests.postgres.pgbox import eventually
 from tests.postgres.pgpooler import pooler, service, write_settings
 
 __all__ = ["pooler", "service"]
@@ -190,3 +192,35 @@ async def test_the_audit_reports_policies_until_the_pooler_resets(pooler, reload
         await reload(reset=reset, size=3)
         findings = (await audit_url(url(pooler))).findings
         assert [finding.evidence.get("tables") for finding in findings] == expected
+
+
+async def migrate_like_prisma(pooler):
+    """`prisma migrate deploy` frees its lock only by disconnecting."""
+    client = await pooler.connect(*LOGIN)
+    await client.execute(f"SELECT pg_advisory_lock({MIGRATION_LOCK})")
+    await client.close()
+
+
+async def test_prismas_lock_outlives_its_client_only_without_the_reset(pair, pooler, reload):
+    direct = await pair[0].connect()
+
+    async def is_free():
+        return not await direct.fetch(MIGRATION_LOCK_HOLDER)
+
+    for mode in ("transaction", "session"):
+        await reload(reset=True, mode=mode)
+        await migrate_like_prisma(pooler)
+        await eventually(is_free, f"{mode} mode releases the lock")
+
+    await reload(reset=False)
+    await migrate_like_prisma(pooler)
+    remedy = describe_migration_lock(await direct.fetch(MIGRATION_LOCK_HOLDER)).split("`")[1]
+    await direct.execute(remedy)
+    await eventually(is_free, "the remedy releases the lock")
+    await direct.close()
+
+
+async def test_a_search_path_is_rejected_and_never_ignored(pooler):
+    for settings in ({"search_path": '"sales"'}, {"options": "-c search_path=sales"}):
+        with pytest.raises(asyncpg.ProtocolViolationError, match="search_path"):
+            await pooler.connect(*LOGIN, server_settings=settings)

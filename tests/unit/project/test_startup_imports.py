@@ -59,7 +59,7 @@ async def test_status_imports_little(tmp_path: Path) -> None:
     [
         ("controller.main", 40, {"kopf", "pydantic", "asyncpg"}),
         ("controller.leader", 690, {"boto3", "numpy"}),
-        ("web.__main__", 140, {"pydantic", PLANNER}),
+        ("web.__main__", 145, {"pydantic", PLANNER}),
         ("backup.job", 82, {"boto3", "numpy", PLANNER}),
     ],
 )

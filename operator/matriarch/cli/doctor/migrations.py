@@ -30,6 +30,8 @@ class MigrationFacts:
     connection: Fault | None = None
     files: Fault | None = None
     run: Fault | None = None  # why the Migration's latest run failed
+    unfinished: Fault | None = None  # the step of a release that has not ended, or what it waits for
+    lock: str | None = None  # the holder of a lock that a deploy needs, and the remedy
     job: str | None = None
     history: MigrationHistory | None = None
     backup: str | None = None  # the one to roll back to
@@ -55,13 +57,17 @@ def check_migrations(facts: MigrationFacts) -> list[Check]:
     else:
         files = or_pass("files", files, f"{history.applied} applied, and none is pending, changed or missing.")
         logs = or_pass("logs", logs, "No migration has failed.")
-    return [connectivity, *files, *logs, _rollback_check(facts)]
+    lock = [Check("lock", "warn", facts.lock, "A deploy waits until that lock is released.")] if facts.lock else []
+    return [connectivity, *files, *lock, *logs, _rollback_check(facts)]
 
 
 def _file_checks(facts: MigrationFacts) -> Iterator[Check]:
     if facts.files is not None:
         step = "Correct the Migration's spec.source." if facts.resource else "Correct the files or --migrations."
         yield Check("files", "fail", facts.files.message, step)
+    if facts.unfinished is not None:
+        detail = f"The release has not finished. {facts.unfinished.message}"
+        yield Check("files", "warn", detail, f"kubectl describe migration {facts.resource}")
     history = facts.history or MigrationHistory()
     if history.changed:
         step = "Restore the original files, and put the change into a new migration."

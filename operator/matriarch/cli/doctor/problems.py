@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from matriarch.cli.doctor.check import Area, Check, Result
 from matriarch.decide.health.rules import PERMISSION_REASONS, SPACE_REASONS, STORE_REASONS
+from matriarch.decide.migration.progress import WAITING_FOR_LOCK
 from matriarch.reports.health import Problem
 
 _CHECK_BY_TYPE: Mapping[str, tuple[Area, str]] = {
@@ -71,6 +72,8 @@ def backup_check_for(reason: str) -> str:
 
 
 def _check_for(problem: Problem) -> tuple[Area, str]:
+    if problem.reason == WAITING_FOR_LOCK:
+        return "migrations", "lock"
     if problem.type in _CHECK_BY_TYPE:
         return _CHECK_BY_TYPE[problem.type]
     if problem.area == "backups":

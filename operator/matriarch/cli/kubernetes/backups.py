@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 
 from matriarch.cli.backup_options import BackupOptions, RestoreOptions
+from matriarch.cli.backup_table import backup_table
 from matriarch.cli.kubernetes import cluster as kubernetes
 from matriarch.cli.kubernetes.cluster import API, condition, get_cluster, is_true, poll
 from matriarch.cli.kubernetes.kubeconfig import kubectl
 from matriarch.cli.restore_preview import show_preview
-from matriarch.cli.terminal import Exit, ProgressNotes, show, show_json, show_result, table
+from matriarch.cli.terminal import Exit, ProgressNotes, show, show_json, show_result
 from matriarch.common import console
 from matriarch.common.console import ago, note
 from matriarch.common.errors import Refused, Unavailable
@@ -23,6 +24,7 @@ from matriarch.decide.backup.choice import (
 )
 from matriarch.decide.backup.outcome import backup_defect
 from matriarch.decide.backup.record import parse_backups
+from matriarch.decide.migration.deploy_backups import deploy_after_resource
 from matriarch.decide.restore.pitr import Target
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.listing import backups_of
@@ -48,7 +50,8 @@ def list_backups(name: str, namespace: str | None, *, as_json: bool) -> None:
 def render_backups(backups: list[Object]) -> str:
     """Format the backup table. Only the newest complete backup's warnings are shown, as a schedule repeats them."""
     rows = [_backup_row(backup) for backup in backups]
-    lines = [table(("NAME", "STATE", "FINISHED", "STORED", "FILE"), rows)]
+    deploys = [deploy_after_resource(backup) for backup in backups]
+    lines = [backup_table(("NAME", "STATE", "FINISHED", "STORED", "FILE"), rows, deploys)]
     newest = next((backup for backup in backups if is_true(backup, "Complete")), None)
     return "\n".join(lines + (_warnings(newest) if newest is not None else []))
 

@@ -203,6 +203,8 @@ def render_status(obj: Object, now: datetime) -> str:
         lines += _recovery_lines(obj, now)
     if is_true(obj, "ImportHealthy"):
         lines.append(f"import      {condition(obj, 'ImportHealthy')['message']}")
+    if is_true(obj, "Migrating"):
+        lines.append(f"release     {condition(obj, 'Migrating')['message']}")
     switchover = state.get("switchover") or {}
     if switchover.get("state") == "running":
         lines.append(f"switchover  to {switchover.get('to')} is running")

@@ -25,6 +25,7 @@ from matriarch.decide.cluster import stale_status
 from matriarch.decide.cluster.stale_status import is_stale
 from matriarch.decide.health.cluster import assess_cluster, nodes_of
 from matriarch.decide.migration.facts import MigrationStep
+from matriarch.decide.migration.progress import WAITING_FOR_LOCK, is_history_outdated
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden, NotFound
 from matriarch.reports.health import Problem
@@ -137,8 +138,10 @@ def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:
     unavailable = Fault("Unavailable", condition(cluster, "Available").get("message") or "The cluster has no primary.")
     problem = failure or _fault(migration, "Ready", "False")
     is_about_files = problem is not None and problem.reason in _FILE_REASONS
+    lock_wait = problem if problem is not None and problem.reason == WAITING_FOR_LOCK else None
+    is_unfinished = failure is None and lock_wait is None and not is_about_files
     history = None
-    if compared := status.get("history"):
+    if (compared := status.get("history")) and not is_history_outdated(migration):
         findings = status.get("findings") or ()
         destructive = [finding["migration"] for finding in findings if finding["kind"] == "Destructive"]
         history = MigrationHistory(
@@ -156,6 +159,8 @@ def migration_facts(cluster: Object, migration: Object) -> MigrationFacts:
         connection=unavailable if condition(cluster, "Available").get("status", "False") == "False" else None,
         files=problem if is_about_files else None,
         run=None if is_about_files else failure,
+        unfinished=problem if is_unfinished else None,
+        lock=lock_wait.message if lock_wait else None,
         job=status.get("job"),
         history=history,
         backup=_rollback_backup(cluster, migration),

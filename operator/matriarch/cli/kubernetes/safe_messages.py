@@ -20,6 +20,7 @@ _CONDITIONS = """
     InstancesSpread VolumePressure VolumesExpanded Autoscaling CacheAvailable PoolerAvailable OwnCertificate Advice
     InstanceWarnings BackupHealthy ArchivingWal BackupsEncrypted BackupKeySaved BackupKeysPresent StoreIntact WalExpiry
     WalContinuous Shipping ObjectivesMet WritesNotRestored ReplacedDataKept Suspect Suspended ImageSupported
+    Migrating
 """
 _CONDITIONS_BY_REASON = ("Ready", "Reconciling", "Stalled", "Waiting", "Complete", "Failed")
 _HEALTH_EVENT = re.compile(r"(?P<type>\w+) (?:is (?:True|False|Unknown)|has cleared)")

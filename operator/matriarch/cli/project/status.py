@@ -12,6 +12,7 @@ from matriarch.common import console
 from matriarch.common.errors import MatriarchError
 from matriarch.local.configuration import Settings
 from matriarch.reports.health import Assessment
+from matriarch.serve.migrations import with_backups
 from matriarch.serve.overview import overview
 from matriarch.serve.server import local_backend
 
@@ -38,11 +39,13 @@ def show_status(*, as_json: bool) -> None:
 
 async def _read(settings: Settings) -> dict[str, Any]:
     async with local_backend(settings, samples=False) as backend:
-        current = overview(backend.name, backend.health.database, await backend.health.read(may_be_stale=False))
+        state = await backend.health.read(may_be_stale=False)
+        current = overview(backend.name, backend.health.database, state)
         migrations: list[Any] = []
         try:
             if current["summary"]["health"] != "unavailable":
-                migrations = await backend.health.migrations.get()
+                entries = await backend.health.migrations.get()
+                migrations = [with_backups(entry, state.stores) for entry in entries]
         except MatriarchError as error:
             console.warn(str(error))
         return {

@@ -19,6 +19,7 @@ from matriarch.common.reasons import Reason
 from matriarch.local.configuration import BackupPolicy, Settings
 from matriarch.local.health.key_watch import KeyWatch
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
+from matriarch.migrations.project_tool import detect_tool
 from matriarch.repository.crypto.keys import Kek
 from matriarch.repository.spec import StoreSpec
 from matriarch.settings import stores, variables
@@ -56,12 +57,14 @@ def read_settings(options: ServeOptions) -> Settings:
     if options.continuous or policy.continuous:
         policy = replace(policy, continuous=True, sync_interval=_sync_interval(project))
     is_project = bool(database.file) or not (options.url or options.store)
+    migrations = _migrations_directory(options.migrations, project)
     return Settings(
         url=unwrap_url(database.url),
         stores=specs,
         backups=policy if specs else replace(policy, cron=None, continuous=False),
-        migrations=_migrations_directory(options.migrations, project),
+        migrations=migrations,
         tool=options.tool or project.tool or "prisma",
+        other_tool=_other_tool(project) if is_project and migrations is None else None,
         allow_restore=options.allow_restore,
         allow_cancel=options.allow_cancel,
         databases=tuple(database.names) if is_project else (),
@@ -125,6 +128,11 @@ def backup_policy(environment: Mapping[str, str], keys: tuple[Kek, ...], *, unen
     except CronSimError as error:
         raise variables.bad_value(f"BACKUP_SCHEDULE is invalid ({error}). Use five fields, as in 0 2 * * *.") from None
     return policy
+
+
+def _other_tool(project: Project) -> str | None:
+    tool = detect_tool(project.root)
+    return tool.label if tool is not None and tool.tool == "command" else None
 
 
 def _migrations_directory(given: Path | None, project: Project) -> Path | None:

@@ -19,6 +19,7 @@ from matriarch.common.console import note, printable, warn
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
+from matriarch.decide.migration.deploy_backups import deploy_after_manifest
 from matriarch.local.ownership.backups import Subject, subject_of
 from matriarch.local.sources import Sources
 from matriarch.local.stores import probe
@@ -218,6 +219,7 @@ def describe(manifest: Manifest) -> dict[str, Any]:
         "namespace": body.origin.namespace,
         "resource": body.resource,
         "schedule": body.schedule,
+        "beforeDeploy": deploy_after_manifest(body.schedule),
         "serverVersion": body.origin.server_version,
         "systemIdentifier": body.origin.system_identifier,
         "timeline": body.origin.timeline,

@@ -39,6 +39,7 @@ from matriarch.local.ownership.folder import current_folder
 from matriarch.local.ownership.stale_database import require_current_database
 from matriarch.local.stores import STORE_OUTAGE, probe
 from matriarch.migrations.database import open_database
+from matriarch.migrations.drivers.base import read_lock_holder
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.plan import Plan, read_plan
 from matriarch.migrations.project_tool import detect_tools, why_no_files
@@ -207,8 +208,9 @@ async def _migration_facts(url: str, directory: Path, tool: Tool) -> MigrationFa
         if source is not None:
             async with asyncio.timeout(HISTORY_TIMEOUT), open_database(url) as database:
                 plan = await read_plan(database, source)
+                lock = await read_lock_holder(database)
             files = Fault(MigrationReason.BAD_SOURCE, plan.refusals[0]) if plan.refusals else None
-            facts = replace(facts, history=_history(plan), files=files)
+            facts = replace(facts, history=_history(plan), files=files, lock=lock)
     except MatriarchError as error:
         return replace(facts, connection=Fault.of(error))
     except TimeoutError:

@@ -64,7 +64,7 @@ class Target:
 
 
 def _note_waiting() -> None:
-    note("Another deploy is running. Waiting for it to finish.")
+    note("Waiting for the migration lock, which keeps two deploys apart.")
 
 
 def _notes(lines: Iterable[str]) -> None:
@@ -116,7 +116,8 @@ class DeployDisplay:
 
     async def back_up(self, backup: MigrationBackup, url: str) -> str:
         self.line = lambda: f"Backup: {backup.access.progress()}"
-        self.backup = await backup.take(url)
+        pending = self.result.plan.pending if self.result is not None else ()
+        self.backup = await backup.take(url, pending)
         self.print(f"Backed up the database as {self.backup}")
         return self.backup
 
@@ -128,7 +129,7 @@ class DeployDisplay:
     def on_progress(self, progress: DeployProgress) -> None:
         if progress.step == "Waiting":
             _note_waiting()
-            self.line = lambda: "Waiting for another deploy"
+            self.line = lambda: "Waiting for the migration lock"
         elif progress.step == "Applying":
             self.line = lambda: f"Applying {progress.migration} ({progress.done + 1} of {progress.total})"
         else:

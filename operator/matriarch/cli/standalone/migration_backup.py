@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import getpass
 import os
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -17,6 +17,7 @@ from matriarch.common.console import warn
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.migration.deploy_backups import PendingDeploy
 from matriarch.jobs.spec import BackupTask
 from matriarch.local import backup
 from matriarch.local.stores import create_directory
@@ -43,9 +44,14 @@ class MigrationBackup:
                 reason=Reason.KEY_MISSING,
             )
 
-    async def take(self, url: str) -> str:
-        """Back up the database, and return the backup's name. Raises MatriarchError."""
-        task = BackupTask(encryption=bool(self._keys), compression=self.access.compresses, databases=databases_at(url))
+    async def take(self, url: str, pending: Sequence[str]) -> str:
+        """Back up the database before these migrations, and return the backup's name. Raises MatriarchError."""
+        task = BackupTask(
+            encryption=bool(self._keys),
+            compression=self.access.compresses,
+            databases=databases_at(url),
+            schedule=PendingDeploy.of(pending).to_schedule(),
+        )
         request = backup.Request(url=url, task=task, prefer="primary-only", scratch=self.scratch)
         try:
             create_directory(self.access.spec)

@@ -1,7 +1,7 @@
-"""Repeat the faults of the resources that refer to a cluster, and the state of its Import, as its conditions.
+"""Repeat the faults of the resources that refer to a cluster, its Import and its running release, as conditions.
 
-`matriarch status`, the dashboard and the alerts read only the cluster. This reconciler runs only while there is a
-fault. It then polls, because a deleted resource no longer names its cluster.
+`matriarch status`, the dashboard and the alerts read only the cluster. This reconciler runs only while there is
+such a condition. It then polls, because a deleted resource no longer names its cluster.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from matriarch.decide.cluster.dependants import (
     migration_fault,
     missing_database,
     protection_fault,
+    running_release,
     search_fault,
     stalled_database,
     stalled_role,
@@ -40,7 +41,7 @@ _FAULTS = {
     "DatabaseRole": (stalled_role,),
     "MaintenanceSchedule": (maintenance_fault,),
     "BackupSchedule": (drill_fault,),
-    "Migration": (migration_fault,),
+    "Migration": (migration_fault, running_release),
     "SearchIndex": (search_fault,),
 }
 

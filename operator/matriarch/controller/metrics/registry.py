@@ -68,7 +68,7 @@ HELP: Mapping[str, str] = {
     "matriarch_import_retained_wal_bytes": "WAL that the slot of an Import retains.",
     "matriarch_import_retained_wal_limit_bytes": "Retained WAL at which an Import drops its slot.",
     "matriarch_migration_failed": "1 if a Migration has stopped and needs manual intervention.",
-    "matriarch_migration_pending": "Migrations that are not applied yet.",
+    "matriarch_migration_pending": "Migrations that are not applied yet. At least 1 until a release has ended.",
     "matriarch_search_lag_bytes": "WAL that the worker of a SearchIndex has not confirmed.",
     "matriarch_search_lag_seconds": "Time for which a search index may have lacked a committed change.",
     "matriarch_search_rejected_documents": "Rows that are missing from a search index because it rejected them.",

@@ -17,6 +17,7 @@ from matriarch.controller.migration.target import TargetDatabase
 from matriarch.controller.migration.variables import rehearsal_variables, sqlite_rehearsal_command
 from matriarch.controller.schedule.drill_job import temporary_copy
 from matriarch.decide.migration.backups import max_increments, must_be_incremental
+from matriarch.decide.migration.deploy_backups import BEFORE_DEPLOY, PendingDeploy
 from matriarch.decide.migration.facts import MigrationStep, Run
 from matriarch.decide.objects import child_metadata, without_none
 from matriarch.jobs.migration_spec import MigrateTask, MigrationOptions, RehearseTask
@@ -134,11 +135,21 @@ def backup_manifest(migration: Migration, run: Run) -> Object:
         "store": settings.store if settings else None,
     }
     annotations = {MIGRATION: metadata.name}
+    if not run.is_preparing:  # The earlier backups of a run lack the application's last writes.
+        annotations[BEFORE_DEPLOY] = _pending_deploy(migration).describe()
     if migration.spec.backup_method == "physical":
         spec |= {"method": "physical", "incremental": {"maxIncrements": max_increments(run)}}
         if must_be_incremental(run):
             annotations[INCREMENTAL_ONLY] = "true"
     return backup_resource(metadata.namespace, backup_name(migration, run), spec, annotations)
+
+
+def _pending_deploy(migration: Migration) -> PendingDeploy:
+    history = migration.status.history
+    if history is not None and history.pending:
+        return PendingDeploy(history.pending[0], history.pending_count or 1)
+    image = migration.spec.source.image
+    return PendingDeploy(image.name) if image is not None else PendingDeploy()
 
 
 def restore_manifest(migration: Migration, run: Run) -> Object:

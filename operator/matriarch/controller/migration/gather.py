@@ -16,6 +16,7 @@ from matriarch.controller.env import Env
 from matriarch.controller.jobs.lifecycle import read_job
 from matriarch.controller.jobs.status import ABSENT, JobStatus, is_stuck
 from matriarch.controller.migration import topology
+from matriarch.controller.migration.locks import read_lock_wait
 from matriarch.controller.migration.policies import awaited_policies, declares_policies
 from matriarch.controller.migration.status import read_run
 from matriarch.controller.migration.target import TargetDatabase, awaited_extensions, read_target, target_obstacle
@@ -157,7 +158,8 @@ async def _with_job(
     if facts.run is not None and facts.run.step is MigrationStep.DEPLOY:
         job = job.with_early_success()  # A stopped application may be waiting.
     if job.active:
-        return Gathered(replace(facts, job=job.job), cluster, target, job)
+        lock_wait = await read_lock_wait(env, cluster, target.name, facts.run, name) if facts.run else None
+        return Gathered(replace(facts, job=job.job, lock_wait=lock_wait), cluster, target, job)
     pods = await env.kube.list("Pod", cluster.namespace, {"batch.kubernetes.io/job-name": name})
     report = job.report.migration if job.report is not None else None
     pending = None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from matriarch.api.migration import Migration
 from matriarch.controller.backup.restorability import record_attempt
@@ -14,6 +14,7 @@ from matriarch.controller.jobs.lifecycle import REFUSALS, clean_up, create_if_ab
 from matriarch.controller.metrics.registry import METRICS, forget
 from matriarch.controller.migration import children, topology
 from matriarch.controller.migration.gather import Gathered, gather, with_probe
+from matriarch.controller.migration.locks import QUICK_STEP
 from matriarch.controller.migration.poolers import announce_deploy
 from matriarch.controller.migration.search_indexes import add_search_indexes
 from matriarch.controller.migration.status import migration_gauges, migration_status
@@ -26,6 +27,7 @@ from matriarch.controller.writes import apply_status, record_verdict
 from matriarch.decide.migration.advice import RESOLVE
 from matriarch.decide.migration.facts import Action, MigrationFacts, MigrationPlan, MigrationStep, Run
 from matriarch.decide.migration.plan import asks_for_turn, plan_migration
+from matriarch.decide.migration.progress import WAITING_FOR_LOCK
 from matriarch.decide.objects import status_of
 from matriarch.decide.operations.states import OperationState
 from matriarch.decide.verdict import Readiness
@@ -36,8 +38,6 @@ RUNNING_POLL = 2.0
 """Seconds between reconciles during a run. The application's workloads, the Backup and the Restore are not watched."""
 STOPPED_POLL = 0.25
 """The same while a stopped application waits for its own Pods or for the deploy. A Backup reports its end itself."""
-QUICK_STEP = timedelta(seconds=15)
-"""Once a step has taken this long, `RUNNING_POLL` adds little to it."""
 WAITING_POLL = 5.0
 IDLE_POLL = 20.0
 """Seconds between reconciles of a finished Migration. A changed ConfigMap is noticed within this time."""
@@ -160,7 +160,7 @@ async def _record(env: Env, resource: Object, gathered: Gathered, plan: Migratio
     before = resource
     resource = await apply_status(env, resource, status, if_same="resourceVersion")
     dependants.notify(env, before, status)
-    if plan.verdict.reason == OperationState.WAITING_FOR_STORE:
+    if plan.verdict.reason in (OperationState.WAITING_FOR_STORE, WAITING_FOR_LOCK):
         await env.recorder.record(resource, plan.verdict.reason, plan.verdict.message, kind="Warning")
     elif _position(gathered.facts) != _position(plan) or status["phase"] != previous.get("phase"):
         await record_verdict(env, resource, plan.verdict)

@@ -10,7 +10,7 @@ import msgspec
 from pydantic import TypeAdapter
 from pydantic.alias_generators import to_camel
 
-from matriarch.api.migration import MigrationRun
+from matriarch.api.migration import MAX_DEPLOY_HISTORY, MigrationRun
 from matriarch.common.text_limits import MAX_CONDITION_MESSAGE, MAX_STATUS_TEXT
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition, common_status, readiness_conditions
@@ -23,7 +23,7 @@ from matriarch.jobs.migration_spec import MigrationResult
 from matriarch.kube.client import Object
 
 _RUN = TypeAdapter(Run)
-_KEPT_BETWEEN_RUNS = ("history", "resolved", "invalidIndexes")
+_KEPT_BETWEEN_RUNS = ("history", "resolved", "invalidIndexes", "deployHistory")
 _NEXT_LOG = "the Job's log of a retry"
 """Where to find an error that was stored in full, by an operator before 0.8. Its own Job may be gone."""
 
@@ -53,6 +53,8 @@ def migration_status(
         status["steps"] = _steps(status.get("steps") or [], plan, rfc3339(facts.now))
     if before is not None and before.step is not None:
         status |= _step_results(facts, before, report)
+    if before is not None and before.step is MigrationStep.DEPLOY and report is not None:
+        status["deployHistory"] = _deploy_history(status, before, report)
     if resolve is None:  # so that the same value can be set again later
         status.pop("resolved", None)
     desired = readiness_conditions(plan.verdict)
@@ -70,9 +72,21 @@ def migration_status(
 
 def migration_gauges(status: Object) -> dict[str, float]:
     gauges = {"matriarch_migration_failed": float(status["phase"] == Phase.FAILED)}
-    if "history" in status:
-        gauges["matriarch_migration_pending"] = float(status["history"]["pendingCount"])
+    pending = status["history"]["pendingCount"] if "history" in status else None
+    # Until its check has ended, a release has the count of the previous one. It must still be able to raise the alert.
+    if status["phase"] in (Phase.PENDING, Phase.RUNNING):
+        pending = pending or 1
+    if pending is not None:
+        gauges["matriarch_migration_pending"] = float(pending)
     return gauges
+
+
+def _deploy_history(status: Object, run: Run, report: MigrationResult) -> list[Object]:
+    """Add what the run has applied. A step can read the same report on several reconciles."""
+    earlier = [entry for entry in status.get("deployHistory") or () if entry["run"] != run.number]
+    deploy = {"run": run.number, "deployed_at": run.step_started_at, "backup": status.get("backup")}
+    added = [_camel_case({"name": timing.name, **deploy}) for timing in reversed(report.timings)]
+    return [*added, *earlier][:MAX_DEPLOY_HISTORY]
 
 
 def _phase(plan: MigrationPlan) -> Phase:

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from matriarch.common.plural import counted
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
 from matriarch.decide.database.server import DATABASE_MISSING
 from matriarch.decide.health.rules import rule_for
+from matriarch.decide.migration.progress import WAITING_FOR_LOCK, current_step, is_history_outdated
 from matriarch.decide.objects import condition_of, status_of
 from matriarch.decide.online_import import holds
 from matriarch.decide.public_reasons import repeatable_message
@@ -36,6 +38,7 @@ REPEATED_TYPES = (
     "Maintained",
     "Restorable",
     "MigrationsApplied",
+    "Migrating",
     "SearchIndexesCurrent",
     holds.CONDITION,
 )
@@ -109,11 +112,29 @@ def drill_fault(schedule: Object) -> Condition | None:
 
 
 def migration_fault(migration: Object) -> Condition | None:
-    """A Migration that is pending or running has no fault."""
+    """A Migration that is pending or running has no fault, unless it waits for a lock."""
+    ready = condition_of(migration, "Ready")
+    if ready.get("reason") == WAITING_FOR_LOCK:
+        return _repeat(ConditionType.MIGRATIONS_APPLIED, "Migration", migration, ready)
     for kind, status in (("Failed", "True"), ("IndexesValid", "False")):
         if (condition := condition_of(migration, kind)).get("status") == status:
             return _repeat(ConditionType.MIGRATIONS_APPLIED, "Migration", migration, condition)
     return None
+
+
+def running_release(migration: Object) -> Condition | None:
+    """Return the step of a run in progress. The Migration's own message is left out, since it can quote an error."""
+    step = current_step(migration)
+    ready = condition_of(migration, "Ready")
+    if step is None or not ready:
+        return None
+    status = status_of(migration)
+    since = status["run"].get("stepStartedAt") or status["run"]["startedAt"]
+    message = f"Migration {migration['metadata']['name']} has been in step {step} since {since} ({ready['reason']})"
+    pending = (status.get("history") or {}).get("pendingCount")
+    if pending and not is_history_outdated(migration):
+        message += f", with {counted(pending, 'pending migration')}"
+    return Condition(ConditionType.MIGRATING, "True", ready["reason"], f"{message}.")
 
 
 def search_fault(index: Object) -> Condition | None:
@@ -150,7 +171,7 @@ def merge_faults(faults: Iterable[Condition]) -> list[Condition]:
     """Return one condition for faults of the same type, or none. It has the reason of the most serious one."""
     ordered = sorted(faults, key=lambda fault: (not _is_critical(fault), fault.reason != "DamageFound", fault.message))
     message = " ".join(fault.message for fault in ordered)
-    return [Condition(first.type, "False", first.reason, message) for first in ordered[:1]]
+    return [Condition(first.type, first.status, first.reason, message) for first in ordered[:1]]
 
 
 def _is_critical(fault: Condition) -> bool:

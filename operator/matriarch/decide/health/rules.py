@@ -96,7 +96,7 @@ RULES: Mapping[Type, Rule] = {
 }
 _OF_ANOTHER_RELEASE = Rule("database", "info", _AS_DESCRIBED)
 
-NO_FAULT_TYPES = frozenset({Type.RECONCILING, Type.WAITING, Type.HIBERNATED})
+NO_FAULT_TYPES = frozenset({Type.RECONCILING, Type.WAITING, Type.HIBERNATED, Type.MIGRATING})
 OF_OTHER_RESOURCES = frozenset({
     Type.COMPLETE, Type.CONFLICT, Type.CRON_JOBS_SEE_ROWS, Type.DOCUMENTS_REJECTED, Type.FAILED, Type.INDEXES_VALID,
     Type.LOCALE_MATCHES, Type.LOSSY_MAPPING, Type.PARTITIONS_PROTECTED, Type.SLOT_DROPPED, Type.SUSPECT, Type.SUSPENDED,
@@ -128,6 +128,7 @@ _SEVERITY_BY_REASON: Mapping[tuple[Type, str], Severity] = {
     (Type.RESTORABLE, "DrillNotCompleted"): "warning",
     (Type.MIGRATIONS_APPLIED, "MigrationMissing"): "warning",
     (Type.MIGRATIONS_APPLIED, "InvalidIndexes"): "warning",
+    (Type.MIGRATIONS_APPLIED, "WaitingForLock"): "warning",
     (Type.MAINTAINED, "TaskUnfinished"): "warning",
     (Type.MAINTAINED, "LastRunFailed"): "warning",
     (Type.OWN_CERTIFICATE, "Distributing"): "info",
@@ -193,6 +194,7 @@ _OTHER_STEPS: Mapping[str, str] = {
     "VolumeFull": "Grow the volume, or free space as the message describes.",
     "VolumeGrowing": "If this lasts, read the PVC's events.",
     "TooFewReplicas": "Commits wait until enough synchronous replicas are back.",
+    "WaitingForLock": "The release continues once that session has released its lock.",
     "LinkDown": "Bring the writer back, or read the conflict in the log of the link's target.",
     "HomeUnavailable": "Bring that writer back. If its data is gone for good, delete its DatabaseCluster and volumes.",
 }

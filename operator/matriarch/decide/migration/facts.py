@@ -129,6 +129,8 @@ class MigrationFacts:
     job: JobFacts | None = None
     job_has_pods: bool = False
     """A Pod of the step's Job may still be running, even if the Job has failed or is gone."""
+    lock_wait: str | None = None
+    """If the step's Job waits for a lock, a message with its holder and the remedy."""
     result: Result | None = None
     """The result of the step's Job, once it has finished."""
     untouched: bool = False

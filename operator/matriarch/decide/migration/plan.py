@@ -20,6 +20,7 @@ from matriarch.decide.jobs import Phase, why_failed
 from matriarch.decide.migration.advice import how_to_run_again, physical_rollback
 from matriarch.decide.migration.backups import needs_catch_up
 from matriarch.decide.migration.facts import Action, Failure, MigrationFacts, MigrationPlan, MigrationStep, Run
+from matriarch.decide.migration.progress import COMMAND_SUCCEEDED, WAITING_FOR_LOCK
 from matriarch.decide.migration.rehearsal import should_rehearse, without_rehearsal_advice
 from matriarch.decide.operations.holder import BACKUP, MIGRATION, Operation, find_holder, waiting_for
 from matriarch.decide.operations.states import OperationState
@@ -287,7 +288,9 @@ def _deploy(facts: MigrationFacts, run: Run) -> MigrationPlan:
     state = await_job(job, result, "deploy", facts.now, needs_result=True).state
     if job is not None and state in (WaitState.RUNNING, WaitState.NOT_STARTED):
         ends = state is WaitState.NOT_STARTED or facts.data_replaced  # its next Pod would change the restored data
-        return _stay_in_step(run, Action.DELETE_JOB if ends else None, job.waiting or _follow(job.name))
+        if ends:
+            return _stay_in_step(run, Action.DELETE_JOB, job.waiting or _follow(job.name))
+        return _follow_job(facts, run, job.waiting or _follow(job.name))
     if state is WaitState.SUCCEEDED:
         return _after_changes(facts, run)
     if facts.job_has_pods:
@@ -369,7 +372,7 @@ def _inspect(facts: MigrationFacts, run: Run) -> MigrationPlan:
     if job is None:
         return _stay_in_step(run, Action.CREATE_JOB)
     if await_job(job, result, "inspection", facts.now).state is WaitState.RUNNING:
-        return _stay_in_step(run, detail=job.waiting)
+        return _follow_job(facts, run, job.waiting)
     if run.restored or result is None:
         return _finish(facts, run)
     if result.ok and facts.pending == 0:  # the deploy had finished, and only its result was lost
@@ -383,10 +386,16 @@ def _job_step(facts: MigrationFacts, run: Run, what: str) -> MigrationPlan | Non
         return _stay_in_step(run, Action.CREATE_JOB)
     job = await_job(facts.job, facts.result, what, facts.now, needs_result=True)
     if job.state is WaitState.RUNNING:
-        return _stay_in_step(run, detail=job.message or _follow(facts.job.name))
+        return _follow_job(facts, run, job.message or _follow(facts.job.name))
     if job.state is WaitState.SUCCEEDED:
         return None
     return _fail(facts, run, Failure(job.reason, job.message if facts.result else f"{job.message} {_UNCHANGED}"))
+
+
+def _follow_job(facts: MigrationFacts, run: Run, detail: str) -> MigrationPlan:
+    if facts.lock_wait is not None:
+        return MigrationPlan(run, Verdict.working(WAITING_FOR_LOCK, facts.lock_wait))
+    return _stay_in_step(run, detail=detail)
 
 
 def _fail(facts: MigrationFacts, run: Run, failure: Failure) -> MigrationPlan:
@@ -412,6 +421,9 @@ def _finish(facts: MigrationFacts, run: Run) -> MigrationPlan:
 
 
 def _final_verdict(facts: MigrationFacts, run: Run) -> Verdict:
+    if run.error is None and facts.own_tool:
+        message = "The command succeeded. Only its own tool can tell which migrations the database has now."
+        return Verdict.ready(COMMAND_SUCCEEDED, message)
     if run.error is None:
         return Verdict.ready("UpToDate", "All migrations are applied.")
     if run.error.reason == SUPERSEDED:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -16,9 +17,12 @@ from matriarch.migrations.history import HistoryRow
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.source import Engine, MigrationFile
 from matriarch.migrations.steps import StatementGroup
+from matriarch.sql.lock_holders import MIGRATION_LOCK_HOLDER, describe_migration_lock
 
 if TYPE_CHECKING:
     from matriarch.migrations.comparison.state import ValueReader
+
+log = logging.getLogger(__name__)
 
 LOCK_MODES = (
     "AccessShareLock",
@@ -184,16 +188,32 @@ class WarnsAboutDeploy(Protocol):
         """Return warnings about all that the last deploy has committed, also if it then failed."""
 
 
-async def poll_lock(try_lock: Callable[[], Awaitable[bool]], timeout: float, on_wait: Callable[[], None]) -> None:
+async def read_lock_holder(database: Database) -> str | None:
+    """Return who holds the deploy lock, and the remedy. None if it is free, and for SQLite, which does not tell."""
+    if database.engine == "sqlite":
+        return None
+    return describe_migration_lock(await database.query(MIGRATION_LOCK_HOLDER))
+
+
+async def poll_lock(
+    try_lock: Callable[[], Awaitable[bool]],
+    timeout: float,
+    on_wait: Callable[[], None],
+    describe_holder: Callable[[], Awaitable[str | None]] | None = None,
+) -> None:
     """Poll until the deploy lock is taken. A blocking wait would deadlock with CREATE INDEX CONCURRENTLY."""
     if await try_lock():
         return
     on_wait()
+    if describe_holder is not None and (holder := await describe_holder()):
+        log.warning("%s", holder)
     deadline = time.monotonic() + timeout
     while not await try_lock():
         if time.monotonic() >= deadline:
+            holder = await describe_holder() if describe_holder is not None else None
+            advice = holder or "Try again when the other deploy has finished."
             raise Unavailable(
-                f"Another deploy still holds the migration lock after {timeout:g} s. Try again when it has finished.",
+                f"The deploy did not get the migration lock within {timeout:g} s. {advice}",
                 reason=MigrationReason.DEPLOY_IN_PROGRESS,
             )
         await asyncio.sleep(0.2)

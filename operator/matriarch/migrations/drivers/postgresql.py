@@ -22,6 +22,7 @@ from matriarch.migrations.drivers.base import (
     Table,
     Timeouts,
     poll_lock,
+    read_lock_holder,
 )
 from matriarch.migrations.guards.losses import Loss
 from matriarch.migrations.guards.postgresql.cascades import CascadeWatch
@@ -37,6 +38,7 @@ from matriarch.postgres.session_settings import KEEPALIVES, set_sql
 from matriarch.postgres.sql import literal, quote
 from matriarch.sql.catalog import read_tables
 from matriarch.sql.grants import ON_SCHEMAS, read_default_grants, read_grants
+from matriarch.sql.lock_holders import DEPLOY_APPLICATION, MIGRATION_LOCK, TRY_MIGRATION_LOCK
 from matriarch.sql.pooler import shares_backend
 from matriarch.sql.server import (
     NoDatabase,
@@ -48,8 +50,6 @@ from matriarch.sql.user_objects import USER_SCHEMA
 
 if TYPE_CHECKING:
     from matriarch.migrations.comparison.state import ValueReader
-
-ADVISORY_LOCK = 72707369  # Prisma's key, so that its deploys and ours exclude each other
 
 _REASONS = {
     "55P03": MigrationReason.LOCK_TIMEOUT,
@@ -165,7 +165,7 @@ async def _create_database(server: Server, name: str) -> None:
 
 async def _connect(server: Server, database: str) -> Session:
     return await server.connect_as_application(
-        database, name="matriarch migrate", schema=server.schema, allow_shared=True
+        database, name=DEPLOY_APPLICATION, schema=server.schema, allow_shared=True
     )
 
 
@@ -184,17 +184,17 @@ class PostgresDatabase:
     @contextlib.asynccontextmanager
     async def deploy_lock(self, timeouts: Timeouts, on_wait: Callable[[], None]) -> AsyncIterator[None]:
         async def try_lock() -> bool:
-            return bool((await self._fetch("SELECT pg_try_advisory_lock($1)", ADVISORY_LOCK))[0][0])
+            return bool((await self._fetch(TRY_MIGRATION_LOCK, MIGRATION_LOCK))[0][0])
 
         if self._is_pooled:
             raise _pooler_error()
         await self._configure(timeouts)
-        await poll_lock(try_lock, timeouts.deploy_lock, on_wait)
+        await poll_lock(try_lock, timeouts.deploy_lock, on_wait, lambda: read_lock_holder(self))
         try:
             yield
         finally:
             with contextlib.suppress(*DRIVER_ERRORS):
-                await self._session.execute(f"SELECT pg_advisory_unlock({ADVISORY_LOCK})", timeout=5)
+                await self._session.execute(f"SELECT pg_advisory_unlock({MIGRATION_LOCK})", timeout=5)
 
     async def _configure(self, timeouts: Timeouts) -> None:
         settings = {

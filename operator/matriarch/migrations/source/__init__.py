@@ -17,7 +17,7 @@ from urllib.parse import unquote
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.project_tool import why_no_files
 from matriarch.migrations.source import drizzle, flyway, numbered, prisma
-from matriarch.migrations.source.folder import list_folder, unpaired_down_files
+from matriarch.migrations.source.folder import list_folder, refuse_only_code, unpaired_down_files
 from matriarch.migrations.source.model import MigrationFile, MigrationSource, Tool, bad_source
 from matriarch.migrations.source.placeholders import Placeholders
 from matriarch.migrations.statements import Engine
@@ -46,6 +46,8 @@ def read_migrations(
     try:
         prisma.refuse_prisma_8(directory, whole_project=tool == "prisma")
         folder = list_folder(directory)
+        if tool == "prisma" and not flat:
+            refuse_only_code(folder)
         if tool == "prisma":
             return prisma.read_config_map(folder) if flat else prisma.read(folder, tool)
         if (journal := drizzle.find_journal(folder)) is not None:
@@ -55,6 +57,8 @@ def read_migrations(
         reader = flyway.read if flyway.matches(folder) else numbered.read
         source = reader(folder, Placeholders(placeholders or {}, environment or {}))
         files = source.files
+        if not files:
+            refuse_only_code(folder)
         if setting := _FOREIGN_KEYS.search(unquote(url)):
             files = tuple(
                 replace(file, foreign_keys="on" if setting["on"] else file.foreign_keys, may_cascade=False)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from matriarch.common.errors import Refused
+from matriarch.common.errors import NextStep, Refused
 from matriarch.migrations.next_steps import adopt_after
 from matriarch.migrations.source.model import MigrationFile, bad_source
 from matriarch.migrations.source.names import file_number, is_code, is_down, is_sql
@@ -87,6 +87,20 @@ def unpaired_down_files(folder: Folder, files: Collection[MigrationFile]) -> Ite
     for path, version in versions.items():
         if version and version not in ups:
             yield f"{path} is not run, because it is named as a down file, but no migration has its version."
+
+
+def refuse_only_code(folder: Folder) -> None:
+    """Raise Refused for a folder such as Alembic's. It would otherwise count as empty, and so as up to date."""
+    is_prisma = Path("migration_lock.toml") in folder.paths
+    code = [path for path in folder.paths if is_code(path)]
+    if code and not is_prisma and not any(map(is_sql, folder.paths)):
+        raise bad_source(
+            f"{folder.root} has no SQL files, but code such as {code[0]}. Only its own tool can tell what is pending.",
+            NextStep(
+                command="Deploy it with `matriarch migrate deploy --tool command -- COMMAND`.",
+                resource="Run that tool with `tool: command`.",
+            ),
+        )
 
 
 def list_folder(root: Path) -> Folder:

@@ -11,8 +11,9 @@ from matriarch.backup.postgresql.load.naming import renamed_by_url
 from matriarch.backup.postgresql.wal_archive.overview import read_everything
 from matriarch.backup.postgresql.wal_archive.restorable import Restorable
 from matriarch.backup.sqlite.compare import compare as compare_sqlite
-from matriarch.cli import modes, terminal
+from matriarch.cli import modes
 from matriarch.cli.backup_options import VerifyOptions
+from matriarch.cli.backup_table import backup_table
 from matriarch.cli.options import StoreOptions
 from matriarch.cli.standalone.backups.recovery_window import print_recovery, recovery_json, stated_windows
 from matriarch.cli.standalone.context import StoreAccess, describe
@@ -24,6 +25,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
+from matriarch.decide.migration.deploy_backups import deploy_after_manifest
 from matriarch.local.listing import BackupState, FolderListing, list_folder, remaining_failure
 from matriarch.repository import manifest_reader, ownership
 from matriarch.repository.folders import FolderSummary, summarize
@@ -39,11 +41,15 @@ def backups(options: StoreOptions) -> None:
 
 def _format_table(folder: FolderListing) -> str:
     manifests = folder.catalog.manifests
+    head: tuple[str, ...]
     if all(manifest.body.sqlite is not None for manifest in manifests):
         head = ("BACKUP", "FINISHED", "SIZE", "STORED", "ROWS", "DATABASE", "STATE")
-        return terminal.table(head, (_sqlite_row(manifest, folder.states[manifest.body.id]) for manifest in manifests))
-    rows = [_postgresql_row(manifest, folder.states[manifest.body.id]) for manifest in manifests]
-    return terminal.table(("BACKUP", "TYPE", "FINISHED", "SIZE", "STORED", "CLUSTER", "POSTGRESQL", "STATE"), rows)
+        rows = [_sqlite_row(manifest, folder.states[manifest.body.id]) for manifest in manifests]
+    else:
+        head = ("BACKUP", "TYPE", "FINISHED", "SIZE", "STORED", "CLUSTER", "POSTGRESQL", "STATE")
+        rows = [_postgresql_row(manifest, folder.states[manifest.body.id]) for manifest in manifests]
+    deploys = [deploy_after_manifest(manifest.body.schedule) for manifest in manifests]
+    return backup_table(head, rows, deploys)
 
 
 def _list(access: StoreAccess, options: StoreOptions) -> None:

@@ -33,6 +33,7 @@ from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.statements import QUALIFIED, Statement
 from matriarch.migrations.steps import StatementGroup, block_code
 from matriarch.postgres.sql import quote
+from matriarch.sql.lock_holders import DEPLOY_APPLICATION
 from matriarch.sql.server import Server
 from matriarch.sql.sessions import DRIVER_ERRORS
 from matriarch.topology.engine import Members
@@ -71,7 +72,7 @@ async def open_database(members: Members, url: str) -> AsyncIterator[Database]:
             member = members.topology.member(name)
             direct = replace(server, settings={**settings, "host": member.host, "port": str(member.port)})
             sessions[name] = await direct.connect_as_application(
-                members.topology.database, name="matriarch migrate", schema=server.schema
+                members.topology.database, name=DEPLOY_APPLICATION, schema=server.schema
             )
             stack.callback(sessions[name].terminate)
         with _translate_errors():

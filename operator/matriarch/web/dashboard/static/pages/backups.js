@@ -146,7 +146,11 @@ function backupList({ backups, total }, context) {
     {
       title: "Backup",
       class: "wide",
-      cell: (b) => [b.name, h("div.muted", b.state === "Complete" ? traits(b) : b.message)],
+      cell: (b) => [
+        b.name,
+        b.beforeDeploy && h("div", "Before the deploy of ", h("code", b.beforeDeploy)),
+        h("div.muted", b.state === "Complete" ? traits(b) : b.message),
+      ],
     },
     { title: "State", cell: stateCell },
     context.session.mode === "local" && { title: "Rows", class: "numeric", cell: (b) => format.number(b.rows) },

@@ -1,7 +1,7 @@
-// The state of each Migration of a cluster, as of its latest run.
+// The state of each Migration of a cluster, with its present step, its pending files and its history.
 
 import * as api from "../api.js";
-import { badge, card, facts, stateBadge, table, time } from "../components/basics.js";
+import { badge, card, facts, notice, stateBadge, table, time } from "../components/basics.js";
 import { part } from "../components/finding.js";
 import { emptyState, withData } from "../components/states.js";
 import { h } from "../core/dom.js";
@@ -14,7 +14,6 @@ const LISTS = [
   ["invalidIndexes", "Invalid indexes", "warning"],
   ["missing", "Applied, but missing from the source", "warning"],
   ["outOfOrder", "Out of order", "warning"],
-  ["pending", "Pending", "info"],
 ];
 // The same for what a rehearsal observed.
 const EFFECTS = [
@@ -25,11 +24,19 @@ const EFFECTS = [
 const DURATION = { title: "Duration", class: "numeric", cell: (m) => format.milliseconds(m.milliseconds) };
 const REHEARSAL_COLUMNS = [{ title: "Migration", class: "wide", cell: rehearsed }, DURATION];
 const DEPLOY_COLUMNS = [{ title: "Migration", class: "wide", cell: (m) => h("code", m.name) }, DURATION];
+const HISTORY_COLUMNS = [
+  {
+    title: "Migration",
+    class: "wide",
+    cell: (m) => [h("code", m.name), m.backup && h("div.muted", `Backup before it: ${m.backup}`)],
+  },
+  { title: "Deployed", class: "numeric", cell: (m) => time(m.deployed) },
+];
 
 export function migrationsPage({ cluster, session }) {
   const hint =
     session.mode === "local"
-      ? "Start matriarch serve with --migrations to compare a directory with the database."
+      ? "Start matriarch serve with --migrations to compare a folder of SQL files with the database."
       : "Create a Migration resource to deploy schema changes with a backup first.";
   return withData(api.migrations(cluster), "migrations", ({ migrations }) =>
     migrations.length ? migrations.map(migrationCard) : h("div.card", emptyState("migrations", "No migrations", hint)),
@@ -37,15 +44,14 @@ export function migrationsPage({ cluster, session }) {
 }
 
 function migrationCard(migration) {
-  const { name, upToDate, state, message, appliedCount, pendingCount, latest, checked, backup, run } = migration;
-  const lists = LISTS.filter(([field]) => migration[field].length);
-  const tone = state === "Failed" ? "critical" : (lists[0]?.[2] ?? "info");
+  const { name, reason, message, appliedCount, pendingCount, latest, checked, backup, history, run } = migration;
+  const isBlocked = reason === "WaitingForLock";
   return card(
     name,
-    upToDate ? badge("good", "Up to date") : badge(tone, format.words(state)),
+    stateOf(migration),
     h(
       "div.card-body.stack",
-      message && h("p.prose", message),
+      isBlocked ? notice("warning", "The release is waiting.", message) : message && h("p.prose", message),
       facts([
         ["Applied", format.number(appliedCount)],
         ["Pending", format.number(pendingCount)],
@@ -53,20 +59,47 @@ function migrationCard(migration) {
         ["Backup before the deploy", backup],
         ["Checked", time(checked)],
       ]),
-      lists.map(([field, title, listTone]) => entryList(title, listTone, migration[field], "code")),
-      run && runDetails(run),
+      run?.steps.length > 0 && part("Steps", facts(run.steps.map(stepFact))),
+      LISTS.map(([field, title, tone]) => entryList(title, tone, migration[field], "code")),
+      entryList("Warnings", "warning", warnings(migration), "p"),
     ),
-    run && timings("Rehearsal on a restored copy", REHEARSAL_COLUMNS, run.rehearsal),
-    run && timings("Deployed", DEPLOY_COLUMNS, run.deployed),
+    section("Pending", [{ title: "Migration", class: "wide", cell: pendingFile }], pendingFiles(migration)),
+    run && section("Rehearsal on a restored copy", REHEARSAL_COLUMNS, run.rehearsal),
+    run && section("Deployed", DEPLOY_COLUMNS, run.deployed),
+    section("History", HISTORY_COLUMNS, history),
   );
 }
 
-function runDetails({ steps, findings, warnings }) {
-  const statements = findings.map((each) => `${format.words(each.kind)} in ${each.migration}: ${each.message}`);
-  return [
-    steps.length > 0 && part("Steps", facts(steps.map(({ name, state }) => [format.words(name), stateBadge(state)]))),
-    entryList("Warnings", "warning", [...statements, ...warnings], "p"),
-  ];
+function stateOf(migration) {
+  const { upToDate, state, reason } = migration;
+  if (upToDate) return badge("good", "Up to date");
+  if (state === "Failed") return badge("critical", state);
+  if (state === "Running") return badge(reason === "WaitingForLock" ? "warning" : "info", format.words(reason ?? state));
+  // The history of the user's own tool cannot be read, so even its success says nothing about the present schema.
+  if (state === "Complete" || state === "Unknown") return badge("neutral", "History unknown");
+  const [, , tone = "info"] = LISTS.find(([field]) => migration[field].length) ?? [];
+  return badge(tone, format.words(state));
+}
+
+function stepFact({ name, state }) {
+  return [format.words(name), stateBadge(state)];
+}
+
+// A finding appears beside its file while that is pending. The others are about what the run has deployed.
+function warnings({ pending, findings, run }) {
+  const others = (run?.findings ?? findings).filter(({ migration }) => !pending.includes(migration));
+  const statements = others.map((each) => `${format.words(each.kind)} in ${each.migration}: ${each.message}`);
+  return [...statements, ...(run?.warnings ?? [])];
+}
+
+function pendingFiles({ pending, findings }) {
+  return pending.map((name) => ({ name, findings: findings.filter(({ migration }) => migration === name) }));
+}
+
+function pendingFile({ name, findings }) {
+  const finding = ({ kind, message }) =>
+    h("div.row", badge(kind === "Destructive" ? "critical" : "warning", format.words(kind)), " ", h("div", message));
+  return h("div.stack.part", h("p.row", h("code", name)), findings.map(finding));
 }
 
 function entryList(title, tone, entries, tag) {
@@ -74,8 +107,9 @@ function entryList(title, tone, entries, tag) {
   return items.length > 0 && part(title, h("ul.names", { class: tone }, items));
 }
 
-function timings(label, columns, rows) {
-  return rows.length > 0 && [h("header", h("h3", label)), table({ label, columns, rows, key: ({ name }) => name })];
+function section(label, columns, rows) {
+  const key = ({ name, deployed }) => `${name} ${deployed}`;
+  return rows.length > 0 && [h("header", h("h3", label)), table({ label, columns, rows, key })];
 }
 
 function rehearsed(migration) {

@@ -56,11 +56,13 @@ function problems({ assessment, summary, conditions }) {
   const isExplained = assessment.problems.length > 0 && summary.phase !== "Hibernated";
   const message = summary.message.startsWith(label) ? [summary.message] : [`${label}.`, summary.message];
   const imported = conditions.find(({ type, problem }) => type === "ImportHealthy" && !problem);
+  const release = conditions.find(({ type }) => type === "Migrating");
   return [
     assessmentSummary(assessment),
     tone !== "good" && !isExplained && notice(tone, ...message),
     problemList(assessment),
     imported && notice("info", "Import.", imported.message),
+    release && notice("info", "Release.", release.message),
   ];
 }
 
