@@ -51,6 +51,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -143,6 +144,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -235,6 +237,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -327,6 +330,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -419,6 +423,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -511,6 +516,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -603,6 +609,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -695,6 +702,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -787,6 +795,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
@@ -879,6 +888,7 @@ data:
       ImportHealthy = "False",
       Restorable = "False",
       MigrationsApplied = "False",
+      Migrating = "True",
       SearchIndexesCurrent = "False",
     }
     local found, notes = {}, {}
