@@ -43,6 +43,21 @@ async def test_drill_waits_for_a_new_backup(world: World, drilled: str) -> None:
     assert (status["drill"]["active"]["backup"], status["drill"]["handled"]) == (fresh, "now")
 
 
+async def test_drill_takes_a_backup_after_the_resources_were_deleted(world: World) -> None:
+    await world.create_store_secret()
+    await world.create_cluster()
+    await world.create("BackupSchedule", "rare", {"cluster": "orders", "cron": "0 0 29 2 *"})
+    (immediate,) = (await world.reconcile("BackupSchedule", "rare"))["status"]["active"]
+    await complete_backup(world, immediate)
+    await world.reconcile("BackupSchedule", "rare")
+    await world.kube.delete("Backup", world.namespace, immediate)
+
+    status = await request_drill(world, "rare")
+
+    assert "lastDrill" not in status
+    assert len(status["active"]) == 1
+
+
 async def test_database_that_stays_empty_fails_each_drill_after_one_backup(world: World) -> None:
     await world.create_store_secret()
     await world.create_cluster()

@@ -13,7 +13,9 @@ pytestmark = [pytest.mark.timeout(1800), pytest.mark.beside, pytest.mark.usefixt
 
 HISTORIES = [
     generate(CLUSTER, seed=4, steps=10),
-    History.parse("cluster bucket 7d: write; delete_backup_resources; restore command latest place"),
+    History.parse(
+        "cluster bucket 7d: delete_backup_resources; restore command latest place; delete_backup_resources; drill"
+    ),
     History.parse("cluster bucket 7d: backup physical; damage delete base; damage corrupt base"),
 ]
 

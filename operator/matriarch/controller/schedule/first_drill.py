@@ -48,8 +48,8 @@ def has_had_tables(context: BackupContext) -> bool:
 
 def _lacks_backup_with_data(schedule: BackupSchedule, context: BackupContext) -> bool:
     own = [b for b in context.records if b.schedule == schedule.metadata.name]
-    if not own:  # A schedule takes no immediate backup of a cluster that already has one.
-        return schedule.status.last_run is None and schedule.spec.immediate is not False
+    if not own:  # Its Backups were deleted, or it took no immediate one because the cluster already had a backup.
+        return schedule.status.last_run is not None or schedule.spec.immediate is not False
     complete = [backup for backup in own if backup.can_attempt_restore]
     if not complete:
         return any(_is_immediate(backup, schedule) and not is_finished(backup.resource) for backup in own)
