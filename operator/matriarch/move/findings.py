@@ -56,6 +56,10 @@ class Notice(enum.StrEnum):
     ROUNDED = "Rounded"
     ASSUMED_UTC = "AssumedUtc"
     SEQUENCE_NOT_ADVANCED = "SequenceNotAdvanced"
+    VIEW_NOT_REFRESHED = "ViewNotRefreshed"
+    # Indexes, constraints, triggers and collations of the source that an existing table lacked.
+    RULE_CREATED = "RuleCreated"
+    NOT_IN_TARGET = "NotInTarget"
     # Creating the schema.
     NOT_TRANSLATED = "NotTranslated"
     TYPE_CHANGED = "TypeChanged"

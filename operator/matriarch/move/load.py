@@ -64,7 +64,12 @@ async def tables_read_by_load(session: Session, tables: Sequence[Table]) -> set[
     oids = [table.oid for table in tables]
     keys = await read_foreign_keys(session, "conrelid = ANY ($1) OR confrelid = ANY ($1)", oids)
     related = (end.oid for key in keys for end in (key.child, key.parent))
-    return {*oids, *await session.fetchval(_PARTITIONS, oids), *related}
+    return {*await with_partitions(session, tables), *related}
+
+
+async def with_partitions(session: Session, tables: Sequence[Table]) -> set[int]:
+    oids = [table.oid for table in tables]
+    return {*oids, *await session.fetchval(_PARTITIONS, oids)}
 
 
 async def read_row_settings(session: Session, schema: str) -> dict[str, str]:

@@ -31,8 +31,10 @@ from matriarch.common.reasons import Reason
 from matriarch.move import load, target
 from matriarch.move.check import Check, TableResult
 from matriarch.move.findings import Findings, Notice, Problem
+from matriarch.move.materialized_views import refresh_views
 from matriarch.move.options import Options
 from matriarch.move.plan import HISTORY_TABLES, TablePlan, plan_move
+from matriarch.move.rules.carry import carry_rules
 from matriarch.move.schema.create import create_schema
 from matriarch.move.sequences import advance_sequences, report_sequences
 from matriarch.move.source import Source
@@ -133,13 +135,16 @@ class _Move:
     findings: Findings
     tracker: ProgressTracker
     result: MoveResult = field(default_factory=MoveResult)
+    created: set[str] = field(default_factory=set)  # the tables that --create-schema has derived
 
     async def run(self, schema: str) -> MoveResult:
         result = self.result
         if self.options.create_schema:
             with self._phase("schema"):
                 await self.session.execute("BEGIN")
-                await create_schema(self.session, self.source, schema, self.options, self.findings, self.tracker)
+                self.created = await create_schema(
+                    self.session, self.source, schema, self.options, self.findings, self.tracker
+                )
         with self._phase("check"):
             await self._check(schema)
         pending = [table for table in result.tables if not table.already_present]
@@ -149,6 +154,8 @@ class _Move:
                 await self._check_pages()
         if writes:
             await self._write(pending)
+        else:
+            await self._carry_rules(writes=False)
         self.check.report_time_zone()
         if self.findings.problems:
             return result
@@ -257,9 +264,20 @@ class _Move:
                 if self.findings.problems:
                     return
                 raise
+        with self._phase("constraints"):
+            await self._carry_rules(writes=True)
+        if pending:
+            with self._phase("views"):
+                loaded = await load.with_partitions(self.session, [table.plan.target for table in pending])
+                await refresh_views(self.session, _schema(self.server), loaded, self.findings)
         with self._phase("commit"):
             await advance_sequences(self.session, self.source, [table.plan for table in self.result.tables])
             await self.session.execute("COMMIT")
+
+    async def _carry_rules(self, *, writes: bool) -> None:
+        """A derived table already has what can be translated, and a note for the rest."""
+        plans = [table.plan for table in self.result.tables if table.plan.name not in self.created]
+        await carry_rules(self.session, self.source, plans, self.options, self.findings, writes=writes)
 
     async def _finish_check(self) -> None:
         with self._phase("check"):

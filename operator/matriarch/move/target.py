@@ -28,6 +28,14 @@ INPUT_ERRORS = (
     asyncpg.ProgramLimitExceededError,  # such as JSON that is nested too deeply
     asyncpg.PostgresSyntaxError,  # from tsvector and hstore
 )
+# The server has rejected a statement itself. A lost session or a lock that it did not get is another matter.
+STATEMENT_ERRORS = (
+    *INPUT_ERRORS,
+    asyncpg.SyntaxOrAccessError,
+    asyncpg.FeatureNotSupportedError,
+    asyncpg.CardinalityViolationError,
+    asyncpg.PLPGSQLError,
+)
 
 _TRIGGERS = """
     SELECT c.oid,
@@ -170,7 +178,7 @@ async def rolled_back(session: Session) -> AsyncIterator[None]:
     await session.execute("SAVEPOINT probe" if nested else "BEGIN")
     try:
         yield
-    except (*INPUT_ERRORS, ConversionError):  # Any other error ends the session.
+    except (*STATEMENT_ERRORS, ConversionError):  # Any other error ends the session.
         await session.execute(rollback)
         raise
     await session.execute(rollback)

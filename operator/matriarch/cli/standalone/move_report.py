@@ -70,6 +70,8 @@ def show(result: MoveResult, findings: Findings, report: Path | None) -> None:
         note(f"Moved {total} in {sum(result.seconds.values()):.1f} s. {compared}.")
     if sequences := [each.table for each in findings.notices if each.reason is Notice.SEQUENCE_NOT_ADVANCED]:
         note(f"warning: Set these sequences as noted above: {printable(', '.join(sequences))}")
+    if views := [each.table for each in findings.notices if each.reason is Notice.VIEW_NOT_REFRESHED]:
+        note(f"warning: Refresh these materialized views as noted above: {printable(', '.join(views))}")
 
 
 def show_schema(statements: list[str], findings: Findings, *, as_json: bool) -> None:

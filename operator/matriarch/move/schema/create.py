@@ -28,13 +28,13 @@ _REJECTED = (asyncpg.SyntaxOrAccessError, asyncpg.DataError, asyncpg.ProgramLimi
 
 async def create_schema(
     session: Session, source: Source, schema: str, options: Options, findings: Findings, tracker: ProgressTracker
-) -> None:
-    """Create the tables that the target lacks. An existing table is never altered. Raises Refused."""
+) -> set[str]:
+    """Create the tables that the target lacks, and return their names in the source. Raises Refused."""
     existing = match_tables(
         source.read_tables(), [table.name for table in await target.read_tables(session, schema)], options
     )
     for name in existing:
-        findings.add(Notice.TABLE_EXISTS, name, None, "the target already has the table; its definition is kept")
+        findings.add(Notice.TABLE_EXISTS, name, None, "the target already has the table; its columns are kept")
     statements = await derive_schema(source, schema, options, findings, tracker, existing=existing)
     if not await session.fetchval("SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1)", schema):
         await session.execute(f"CREATE SCHEMA {quote(schema)}")
@@ -49,6 +49,7 @@ async def create_schema(
                 f"created. {advice}",
                 reason="MoveRejected",
             ) from None
+    return {statement.table for statement in statements}
 
 
 async def derive_schema(
