@@ -56,6 +56,13 @@ def test_advice_for_postgresql(preloaded):
     assert result.invalid_indexes == ()
 
 
+def test_hypertables_are_mentioned_only_with_timescaledb(preloaded):
+    preloaded.prepare("CREATE TABLE guest (id int)", "CREATE INDEX ON guest (id)")
+    assert "timescaledb" not in preloaded.plan().findings[0].message
+    preloaded.as_superuser().sql("CREATE EXTENSION timescaledb")
+    assert "timescaledb" in preloaded.plan().findings[0].message
+
+
 def test_advice_for_invalid_indexes(preloaded):
     preloaded.as_superuser().sql("CREATE EXTENSION timescaledb")
     preloaded.prepare(TABLES)

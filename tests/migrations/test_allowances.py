@@ -141,12 +141,16 @@ def test_the_text_decides_if_a_stored_procedure_commits(postgresql: Project) -> 
         (["ALTER TABLE t ADD c text; UPDATE t SET c = b, b = 'x'"], []),
     ],
 )
-def test_losses_that_stop_only_a_check(project: Project, files: list[str], expected: list[str]) -> None:
+def test_overwritten_values_need_an_allowance_and_lost_unique_indexes_are_reported(
+    project: Project, files: list[str], expected: list[str]
+) -> None:
     project.prepare(START, *files)
     rehearsal = project.call(rehearse)
-    check_rehearsal(rehearsal)
-    assert [loss.object_name for _, loss in rehearsal.unallowed([], strict=True)] == expected
-    check_rehearsal(rehearsal, [f"2:{name}" for name in expected], strict=True)
+    overwritten = [loss.object_name for _, loss in rehearsal.unallowed([])]
+    dropped = [loss for migration in rehearsal.migrations for loss in migration.dropped]
+    assert overwritten + [loss.object_name for loss in dropped if loss.kind == "Unique"] == expected
+    assert set(overwritten) <= {"t.b"}
+    check_rehearsal(rehearsal, ["2:t.b"])
 
 
 def test_the_report_names_columns_and_constraints(project: Project) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
+from dataclasses import replace
 
 import pytest
 
@@ -33,7 +34,7 @@ def test_a_backup_shows_failures_and_losses_without_the_database(sqlite):
     for sql, allowed, reason in (
         ("ALTER TABLE guest ADD age integer", "2:none", None),
         ("CREATE UNIQUE INDEX one_note ON guest (note)", "2", "RehearsalFailed"),
-        ("DROP INDEX guest_mail", "2:none", "DestructiveMigration"),
+        ("DROP INDEX guest_mail", "2:none", None),
         (exchange, "2:guest.guest_mail", "DestructiveMigration"),
         ("ALTER TABLE guest DROP note", "2:guest.note", None),
         ("ALTER TABLE guest DROP note; DELETE FROM visit", "2:guest.note", "DestructiveMigration"),
@@ -49,10 +50,73 @@ def test_a_backup_from_before_the_last_deploy_states_its_limits(sqlite):
     sqlite.prepare(START, "ALTER TABLE guest ADD age integer; ALTER TABLE guest DROP note")
     options = ("--store", "store", "--allow-destructive", "2:guest.note")
     deploy(sqlite, *options)
-    assert "take a new backup" in check(sqlite, "--store", "store", reason="DestructiveMigration")["error"]["message"]
+    on_backup = check(sqlite, "--store", "store", reason="DestructiveMigration")
+    assert "take a new backup" in on_backup["error"]["message"]
+    assert on_backup["backup"] in on_backup["checked_on"]
     sqlite.add("3", "ALTER TABLE guest DROP age")
     assert ["guest.age" in line for line in check(sqlite, *options)["not_checked"]] == [True]
     assert check(sqlite, "--url", sqlite.url)["not_checked"] == []
+
+
+def test_the_database_is_checked_unless_a_backup_is_named(project):
+    project.prepare(START, "ALTER TABLE guest DROP note")
+    both = ("--store", "store", "--url", project.url)
+    backup = deploy(project, "--store", "store", "--allow-destructive", "2")["backup"]
+    project.add("3", "ALTER TABLE guest ADD age integer")
+    live = check(project, *both)
+    assert (live["backup"], live["pending"], live["not_checked"]) == (None, ["3"], [])
+    named = check(project, *both, "--backup", "latest", reason="DestructiveMigration")
+    assert (named["backup"], named["pending"]) == (backup, ["2", "3"])
+
+
+def test_a_projects_check_sees_a_rollback_that_no_backup_has(sqlite):
+    sqlite.prepare(START, "ALTER TABLE guest DROP note")
+    (sqlite.root / ".env").write_text(f"DATABASE_URL={sqlite.url}\n")
+    matriarch(sqlite, "init", "--yes")
+    before = (sqlite.root / "dev.db").read_bytes()
+    deploy(sqlite, "--allow-destructive", "2")
+    matriarch(sqlite, "backup")
+    (sqlite.root / "dev.db").write_bytes(before)
+    assert check(sqlite, reason="DestructiveMigration")["pending"] == ["2"]
+
+    (sqlite.root / "dev.db").unlink()
+    without_database = check(sqlite)
+    assert without_database["backup"] in without_database["checked_on"]
+    assert len(without_database["not_checked"]) == 1
+
+
+def test_a_developers_database_does_not_replace_productions_backup(project, server):
+    project.prepare(START, "ALTER TABLE guest DROP note")
+    matriarch(project, "backup", "--url", project.url, "--store", "store")
+    url = f"file:{project.root / 'laptop.db'}"
+    if project.engine == "postgresql":
+        url = server.url("laptop", "app")
+        server.sql("CREATE DATABASE laptop OWNER app")
+    replace(project, url=url).deploy()
+    report = check(project, "--store", "store", "--url", url, reason="DestructiveMigration")
+    assert (report["pending"], report["not_checked"]) == (["2"], [])
+
+
+def test_a_login_that_cannot_copy_the_database_gets_the_backup(postgresql, server):
+    postgresql.prepare(START, "SELECT 1")
+    matriarch(postgresql, "backup", "--url", postgresql.url, "--store", "store")
+    server.sql("CREATE ROLE visitor LOGIN")
+    report = check(postgresql, "--store", "store", "--url", postgresql.url.replace("//app@", "//visitor@"))
+    assert (bool(report["backup"]), report["pending"], len(report["not_checked"])) == (True, ["2"], 1)
+
+
+@pytest.mark.parametrize(
+    ("sql", "reason"),
+    [
+        ("DROP INDEX guest_mail; CREATE UNIQUE INDEX wider ON guest (mail, note)", None),
+        ("DROP INDEX guest_mail; UPDATE guest SET mail = 'same'", "DestructiveMigration"),
+        ("-- matriarch: allow-destructive guest.note\nALTER TABLE guest DROP note", None),
+    ],
+)
+def test_a_check_and_a_deploy_agree(sqlite, sql, reason):
+    sqlite.prepare(START, sql)
+    check(sqlite, "--url", sqlite.url, reason=reason)
+    deploy(sqlite, "--store", "store", reason=reason)
 
 
 def test_a_url_is_copied_and_only_touched_tables_are_read(project, monkeypatch):
@@ -87,6 +151,8 @@ def test_an_empty_database_fails_only_for_new_destructive_files(project):
     new = ("--new", "prisma/migrations/3/migration.sql", "--new", "prisma/migrations/migration_lock.toml")
     assert check(project, *new, reason="DestructiveMigration")["pending"] == ["3"]
     assert check(project, *new, "--allow-destructive", "3:guest.note", "--empty", project.engine)["not_checked"]
+    project.add("3", "ALTER TABLE guest DROP note; -- matriarch: allow-destructive guest.note")
+    check(project, *new)
     check(project, "--new", "4", reason="BadSpec")
 
 

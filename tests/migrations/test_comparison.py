@@ -195,7 +195,8 @@ async def test_the_changes_of_another_program_are_compared(project: Project) -> 
             await asyncio.to_thread(project.sql, sql)
         async with open_database(project.url) as copy:
             found = await comparison.compare(copy)
-    assert (found.losses, found.changed) == ([Loss("Rows", "t", rows=1)], [ChangedRows("keyless", 2, ("n",))])
+    assert found.losses == [Loss("Overwritten", "keyless", "n"), Loss("Rows", "t", rows=1)]
+    assert found.changed == [ChangedRows("keyless", 2, ("n",))]
 
 
 @pytest.mark.parametrize(("added", "lost"), [(["n integer"], ["t.active"]), (["n integer", "enabled bool"], [])])

@@ -108,7 +108,7 @@ def test_a_project_survives_two_lost_machines(engine, bucket, tmp_path, request,
     assert second.items() == [1]
     second.execute("INSERT INTO item VALUES (2)")
     newest = json_output("backup")["stores"][1]["id"]
-    checked = json_output("migrate", "check")
+    checked = json_output("migrate", "check", "--backup", "latest")
     assert checked["safe"]
     assert checked["backup"].endswith(newest)
     run("migrate", "deploy")

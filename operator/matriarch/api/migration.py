@@ -146,7 +146,8 @@ class MigrationSpec(Model):
         None
     )
     """The losses to allow: `NAME:table`, `NAME:table.column`, or `NAME` for all of that migration. For
-    `tool: command`, NAME is the image.
+    `tool: command`, NAME is the image. A file can instead allow its own loss, with the comment
+    `-- matriarch: allow-destructive table.column`.
     """
     allow_missing: bool | None = None
     """Deploys although the source lacks migrations that are applied, as after squashing them. Defaults to false."""

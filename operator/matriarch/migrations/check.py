@@ -14,7 +14,7 @@ from matriarch.migrations.history import HISTORY_TABLES
 from matriarch.migrations.lint import Finding
 from matriarch.migrations.other_tools.interim_columns import find_histories, watch_interim_columns
 from matriarch.migrations.other_tools.local_command import Echo, LocalCommand
-from matriarch.migrations.plan import Plan, check_plan, read_plan, refuse_findings
+from matriarch.migrations.plan import Plan, check_plan, join_names, read_plan, refuse_findings
 from matriarch.migrations.public_errors import public_error
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.rehearsal import Rehearsal, check_rehearsal, rehearse
@@ -70,7 +70,8 @@ async def check_source(copy: Copy, source: MigrationSource, options: CheckOption
         report.pending = plan.pending
         report.findings = plan.findings
         report.warnings += plan.warnings
-        report.warnings += [f"{m.name} is older than an applied migration." for m in plan.migrations if m.out_of_order]
+        if out_of_order := [migration.name for migration in plan.migrations if migration.out_of_order]:
+            report.warnings.append(f"Pending, but older than an applied migration: {join_names(out_of_order)}.")
         report.not_checked += [
             f"{name} is not pending on this copy." for name in options.new if name not in plan.pending
         ]
@@ -92,13 +93,14 @@ async def check_source(copy: Copy, source: MigrationSource, options: CheckOption
         options.echo(f"{rehearsal.failure.error}\n")
     if not is_empty:
         rehearsal = _without_values(rehearsal, "\n".join(file.sql for file in source.files))
-        # The rehearsal shows what these statements really did.
+        # The rehearsal shows what the destructive statements of these migrations really did.
+        measured = {migration.name for migration in rehearsal.migrations}
         report.findings = tuple(
-            finding for finding in plan.findings if finding.kind != "Destructive" or rehearsal.failure
+            finding for finding in plan.findings if finding.kind != "Destructive" or finding.migration not in measured
         )
     _judge(rehearsal, options, report)
     if is_empty:
-        refuse_findings(plan.findings, options.allow_destructive)
+        refuse_findings(plan.findings, plan.allowed(options.allow_destructive))
 
 
 async def check_command(
@@ -192,7 +194,7 @@ def _judge(rehearsal: Rehearsal, options: CheckOptions, report: CheckReport) -> 
             reason=MigrationReason.REHEARSAL_FAILED,
         )
     try:
-        check_rehearsal(rehearsal, options.allow_destructive, strict=True)
+        check_rehearsal(rehearsal, options.allow_destructive)
     except Refused as error:
         if report.backup is None:
             raise

@@ -110,7 +110,7 @@ async def deploy(
         failure = None
         for file in files:
             progress(DeployProgress("Applying", file.name, len(applied), len(pending)))
-            allowance = Allowance.of(file.name, allow_destructive)
+            allowance = Allowance.of(file.name, plan.allowed(allow_destructive))
             suspected = plan.unallowed(file.name, allow_destructive)
             outcome = await apply_migration(
                 database, file, table, allowance=allowance, suspected=suspected, later_files=files[len(applied) + 1 :]

@@ -23,10 +23,7 @@ from matriarch.migrations.steps import block_code
 _NAMES = rf"(?:ONLY )?{QUALIFIED}(?: ?, ?(?:ONLY )?{QUALIFIED})*"
 ALTER_TABLE = rf"ALTER TABLE (?:IF EXISTS )?(?:ONLY )?(?P<table>{QUALIFIED}) ?(?P<actions>.*)"
 DROP_COLUMN = rf"(?i)(?:^|, ?)DROP (?!CONSTRAINT\b)(?:COLUMN )?(?:IF EXISTS )?(?P<column>{IDENTIFIER})"
-COPY_ROWS = (
-    rf"INSERT (?:OR \w+ )?INTO (?P<target>{QUALIFIED}) ?(?P<columns>\(.*?\))? ?"
-    rf"SELECT (?P<selected>.*?) FROM (?P<source>{QUALIFIED})"
-)
+_INSERT_SELECT = rf"INSERT (?:OR \w+ )?INTO (?P<target>{QUALIFIED}) ?(?P<columns>\(.*?\))? ?SELECT (?P<query>.*)"
 _DROP_TABLES = rf"DROP TABLE (?:IF EXISTS )?(?P<tables>{_NAMES})"
 _DROP_TABLE = rf"DROP TABLE (?:IF EXISTS )?(?P<table>{QUALIFIED})"
 _RENAME_TABLE = rf"ALTER TABLE (?P<old>{QUALIFIED}) RENAME TO (?P<new>{IDENTIFIER})"
@@ -52,6 +49,25 @@ class Suspicion:
     rule: str
     message: str
     losses: Sequence[Loss] = ()  # empty if the text does not show them
+
+
+@dataclass(frozen=True, slots=True)
+class RowCopy:
+    """The parts of an INSERT … SELECT, as they are written."""
+
+    target: str
+    columns: str | None
+    selected: str
+    source: str
+
+
+def parse_row_copy(statement: Statement) -> RowCopy | None:
+    if (insert := statement.match(_INSERT_SELECT)) is None:
+        return None
+    # The select list may have a FROM of its own, in a subquery or in IS DISTINCT FROM.
+    selected, *after_from = split_clauses(insert["query"], r"(?<!DISTINCT )\bFROM\b")
+    source = re.match(QUALIFIED, after_from[0].strip()) if after_from else None
+    return RowCopy(insert["target"], insert["columns"], selected, source[0]) if source else None
 
 
 @dataclass(slots=True)
@@ -202,13 +218,13 @@ class ExistingData:
             dropped = statement.match(_DROP_TABLE)
             if dropped and self._unqualified(dropped["table"]) == table.name:
                 return None  # Any earlier copy belongs to an earlier rebuild.
-            copy = statement.match(COPY_ROWS)
-            if copy is None or self._unqualified(copy["source"]) != table.name:
+            copy = parse_row_copy(statement)
+            if copy is None or self._unqualified(copy.source) != table.name:
                 continue
-            replacement = self._unqualified(copy["target"])
+            replacement = self._unqualified(copy.target)
             if {table.name, replacement} in renames:
-                selected = table.columns if _ALL_COLUMNS.search(copy["selected"]) else self._parse(copy["selected"])
-                filled = set(self._parse(copy["columns"])) if copy["columns"] else None
+                selected = table.columns if _ALL_COLUMNS.search(copy.selected) else self._parse(copy.selected)
+                filled = set(self._parse(copy.columns)) if copy.columns else None
                 return _Rebuild(replacement, set(selected), filled)
         return None
 

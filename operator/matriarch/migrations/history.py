@@ -20,6 +20,10 @@ State = Literal["Applied", "Pending", "Failed", "Changed", "Missing"]
 ROLLED_BACK = "It was rolled back, and none of its statements were applied."
 """Ends the log of such a failure. Stored histories have no other record of the outcome, so the text must not change."""
 MARKED_PENDING = "Marked as pending by the user."  # the log of a rolled-back row that `resolve --pending` writes
+# The log of an applied row records what the user has accepted. These texts must not change either.
+_ACCEPTED_MISSING = "The user accepted that the file is missing."
+_ACCEPTED_EDIT = "The user accepted an edit of the file. Its earlier checksum was "
+_EARLIER_CHECKSUM = re.compile(rf"{re.escape(_ACCEPTED_EDIT)}(\w+)")
 
 # The table has Prisma's columns, so the row's ID carries the mark: a UUID of version 8 (custom) instead of 4.
 _ID_SINCE_0_4 = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-8")
@@ -69,6 +73,20 @@ def left_nothing_behind(logs: str | None) -> bool:
     return (logs or "").endswith(ROLLED_BACK)
 
 
+def with_accepted_edit(row: HistoryRow, file: MigrationFile) -> HistoryRow:
+    """Give an applied row the file's checksum, so that Prisma accepts the file too."""
+    return replace(_with_log(row, f"{_ACCEPTED_EDIT}{row.checksum}."), checksum=file.checksum)
+
+
+def with_accepted_absence(row: HistoryRow) -> HistoryRow:
+    """The row stays applied, so that an older release, which still has the file, does not run it again."""
+    return _with_log(row, _ACCEPTED_MISSING)
+
+
+def _with_log(row: HistoryRow, line: str) -> HistoryRow:
+    return replace(row, logs=f"{row.logs}\n{line}" if row.logs else line)
+
+
 def with_corrections(source: MigrationSource, rows: Sequence[HistoryRow]) -> list[HistoryRow]:
     """Resolve each failure that Matriarch rolled back, if its file has since been changed or removed."""
     files = {file.name: file for file in source.files}
@@ -112,9 +130,12 @@ def _before_last_applied(names: Sequence[str], applied: Container[str]) -> set[s
 
 
 def _state_of_applied(file: MigrationFile | None, row: HistoryRow) -> State:
+    logs = row.logs or ""
     if file is None:
-        return "Missing"
-    return "Applied" if file.matches(row.checksum) else "Changed"
+        return "Applied" if _ACCEPTED_MISSING in logs else "Missing"
+    # After an accepted edit, the application may still be rolled back to a release with the earlier file.
+    checksums = [row.checksum, *_EARLIER_CHECKSUM.findall(logs)]
+    return "Applied" if any(map(file.matches, checksums)) else "Changed"
 
 
 def _in_order(source: MigrationSource, recorded: set[str]) -> list[str]:

@@ -116,8 +116,9 @@ async def _resolve(database: Database, source: MigrationSource, request: str, op
     resolution: Resolution | None = next((choice for choice in get_args(Resolution) if choice == action), None)
     if resolution is None or not argument:
         raise Refused(
-            "The annotation matriarch.dev/resolve must be applied/NAME, rolled-back/NAME, pending/NAME, adopt, "
-            f"adopt/TABLE or up-to/NAME, not {request[:MAX_ERROR_EXCERPT]!r}.",
+            "The annotation matriarch.dev/resolve must be applied/NAME, rolled-back/NAME, pending/NAME, "
+            "accept-edit/NAME, accept-missing/NAME, adopt, adopt/TABLE or up-to/NAME, "
+            f"not {request[:MAX_ERROR_EXCERPT]!r}.",
             reason=MigrationReason.NOT_RESOLVABLE,
         )
     name = migration_name(source, argument)

@@ -9,16 +9,23 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from matriarch.migrations.allowances import Allowance
-from matriarch.migrations.destructive import ALTER_TABLE, COPY_ROWS, ExistingData
+from matriarch.migrations.destructive import ALTER_TABLE, ExistingData, parse_row_copy
 from matriarch.migrations.drivers.base import Table
 from matriarch.migrations.source import Engine, MigrationFile
-from matriarch.migrations.squawk import LOCKING_RULES, find_locking
+from matriarch.migrations.squawk import BLOCKING_INDEX, LOCKING_RULES, find_locking
 from matriarch.migrations.statements import IDENTIFIER, QUALIFIED, Statement, parse_name, split_clauses
 from matriarch.migrations.steps import INDEX_PER_CHUNK, StatementGroup, is_atomic, plan_steps
 
 Kind = Literal["Destructive", "Locking", "NotAtomic", "MayFail"]
 
-_CREATE_INDEX = rf"CREATE (?:UNIQUE )?INDEX\b.*? ON (?:ONLY )?({QUALIFIED})"
+# Findings are listed in this order, because a status or a screen shows only the first ones.
+_RANKS: dict[Kind, int] = {"Destructive": 0, "MayFail": 0, "NotAtomic": 1, "Locking": 2}
+
+_CREATE_INDEX = (
+    rf"CREATE (?:UNIQUE )?INDEX (?:CONCURRENTLY )?(?:IF NOT EXISTS )?(?:(?P<index>{IDENTIFIER}) )?"
+    rf"ON (?:ONLY )?(?P<table>{QUALIFIED})"
+)
+_DROP_INDEX = rf"DROP INDEX (?:IF EXISTS )?(?P<index>{QUALIFIED})(?: CASCADE| RESTRICT)?$"
 _CREATE_TABLE = rf"CREATE TABLE (?:IF NOT EXISTS )?(?P<table>{QUALIFIED}) ?\((?P<definitions>.*)"
 _COLUMN = rf"(?!(?:CONSTRAINT|CHECK|PRIMARY|UNIQUE|FOREIGN|EXCLUDE|NOT)\b)(?P<name>{IDENTIFIER})(?P<clauses>.*)"
 _QUOTES = re.compile(r'["`\[\]]')
@@ -38,8 +45,12 @@ class Finding:
     rule: str
     message: str
     statement: str  # shortened, and without string values
-    objects: tuple[str, ...] = ()  # what a destructive statement removes, if its text shows that
+    objects: tuple[str, ...] = ()  # what a destructive statement removes, if its text shows that; or a required column
     blocks: bool = False  # a destructive statement that the deploy could not observe and roll back
+
+    @property
+    def concerns_data(self) -> bool:
+        return self.kind in ("Destructive", "MayFail")
 
     def unallowed(self, allow_destructive: Collection[str]) -> list[str]:
         """Return the entries that would have to be added to allow the statement."""
@@ -53,6 +64,7 @@ class Finding:
 def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine) -> tuple[Finding, ...]:
     """Check the pending files against the tables that exist now. Blocks while squawk runs. Raises Refused."""
     existing = ExistingData(tables, engine)
+    indexes_of_new_tables: set[str] = set()
     findings: list[Finding] = []
     candidates: list[tuple[MigrationFile, Statement]] = []
     for file in files:
@@ -68,11 +80,12 @@ def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine
             elif statement.match(INDEX_PER_CHUNK):
                 message = "Blocks writes to one chunk at a time."
                 findings.append(_finding(file, statement, "Locking", "index-per-chunk", message))
-            elif engine == "postgresql" and _may_lock(statement, existing):
+            elif engine == "postgresql" and _may_lock(statement, existing, indexes_of_new_tables):
                 candidates.append((file, statement))
             for column in _new_required_columns(statement, statements, existing, engine):
                 message = f"Adds the required column {column} without a default, which fails if the table has rows."
-                findings.append(_finding(file, statement, "MayFail", "required-column", message))
+                finding = _finding(file, statement, "MayFail", "required-column", message)
+                findings.append(replace(finding, objects=(column,)))
             for suspicion in existing.apply(statement, statements):
                 finding = _finding(file, statement, "Destructive", suspicion.rule, suspicion.message)
                 objects = tuple(loss.object_name for loss in suspicion.losses)
@@ -85,7 +98,15 @@ def lint(files: Sequence[MigrationFile], tables: Sequence[Table], engine: Engine
         elif index in locking:
             findings.append(_finding(*candidate, "Locking", locking[index], LOCKING_RULES[locking[index]]))
     order = {file.name: index for index, file in enumerate(files)}
-    return tuple(sorted(findings, key=lambda finding: (order[finding.migration], finding.line)))
+    return tuple(sorted(findings, key=lambda finding: (_RANKS[finding.kind], order[finding.migration], finding.line)))
+
+
+def with_hypertable_advice(finding: Finding) -> Finding:
+    """Complete a finding for a database with TimescaleDB, which refuses CONCURRENTLY on a hypertable."""
+    if finding.rule != BLOCKING_INDEX:
+        return finding
+    advice = "A hypertable takes WITH (timescaledb.transaction_per_chunk) instead."
+    return replace(finding, message=f"{finding.message} {advice}")
 
 
 def _new_required_columns(
@@ -97,11 +118,11 @@ def _new_required_columns(
         table = altered["table"]
         definitions = altered["actions"]
         prefix = "ADD (?:COLUMN )?(?:IF NOT EXISTS )?"
-    elif (copy := statement.match(COPY_ROWS)) and copy["columns"] and existing.contains(copy["source"]):
-        table = copy["source"]
-        filled = parse_name(copy["columns"], engine)
+    elif (copy := parse_row_copy(statement)) and copy.columns and existing.contains(copy.source):
+        table = copy.source
+        filled = parse_name(copy.columns, engine)
         prefix = ""
-        definitions = _column_definitions(copy["target"], file[: file.index(statement)], engine)
+        definitions = _column_definitions(copy.target, file[: file.index(statement)], engine)
     else:
         return
     for definition in split_clauses(definitions, ","):
@@ -125,10 +146,18 @@ def _has_clause(code: str, pattern: str) -> bool:
     return len(split_clauses(code, pattern)) > 1
 
 
-def _may_lock(statement: Statement, existing: ExistingData) -> bool:
-    if match := statement.match(ALTER_TABLE) or statement.match(_CREATE_INDEX):
-        references = statement.match(rf".* REFERENCES ({QUALIFIED})")
-        return existing.contains(match[1]) or (references is not None and existing.contains(references[1]))
+def _may_lock(statement: Statement, existing: ExistingData, indexes_of_new_tables: set[str]) -> bool:
+    """Return whether the statement works on a table from before the deploy. Adds to `indexes_of_new_tables`."""
+    # A new table's foreign key also locks its parent, but has no rows to check, so NOT VALID would gain nothing.
+    if altered := statement.match(ALTER_TABLE):
+        return existing.contains(altered["table"])
+    if created := statement.match(_CREATE_INDEX):
+        is_existing = existing.contains(created["table"])
+        if created["index"] and not is_existing:
+            indexes_of_new_tables.add(parse_name(created["index"], "postgresql")[-1])
+        return is_existing
+    if dropped := statement.match(_DROP_INDEX):
+        return parse_name(dropped["index"], "postgresql")[-1] not in indexes_of_new_tables
     return statement.match(r"(DROP INDEX|REINDEX)\b") is not None
 
 

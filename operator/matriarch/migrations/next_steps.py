@@ -16,6 +16,11 @@ ALLOW_MISSING = NextStep(
     command="If they were removed on purpose, use --allow-missing.",
     resource="If they were removed on purpose, set allowMissing.",
 )
+ACCEPT_MISSING = NextStep(
+    command="If they were squashed or removed on purpose, record that with `matriarch migrate resolve --accept-missing "
+    "'*'`.",
+    resource=f"If they were squashed or removed on purpose, set the annotation {RESOLVE}=accept-missing/*.",
+)
 ADOPT = NextStep(
     command="Run `matriarch migrate adopt`, so that nothing runs twice.",
     resource=f"Set the annotation {RESOLVE}=adopt, so that nothing runs twice.",
@@ -25,12 +30,27 @@ ADOPT = NextStep(
 _EXTENSION = re.compile(r'to create extension "([^"]+)"|extension "([^"]+)" (?:must be preloaded|is not available)')
 
 
-def allow_step(entries: Iterable[str]) -> NextStep:
-    quoted = [shlex.quote(entry) for entry in dict.fromkeys(entries)]
+def allow_step(entries: Iterable[str], *, has_files: bool = True) -> NextStep:
+    """Name the ways to allow these losses. Another tool's command has no files that we read."""
+    unique = list(dict.fromkeys(entries))
+    quoted = [shlex.quote(entry) for entry in unique]
     options = " ".join(f"--allow-destructive {entry}" for entry in quoted)
-    return NextStep(
+    step = NextStep(
         command=f"If that is intended, add {options} to the command.",
         resource=f"If that is intended, add {', '.join(quoted)} to allowDestructive.",
+    )
+    objects = [entry.partition(":")[2] for entry in unique]
+    if has_files and all(objects):
+        in_file = f"Or allow each loss in its migration's file, as in `-- matriarch: allow-destructive {objects[0]}`."
+        step += NextStep(command=in_file, resource=in_file)
+    return step
+
+
+def accept_edit_step(name: str) -> NextStep:
+    return NextStep(
+        command="If an edit was intended and need not run here, record that with `matriarch migrate resolve "
+        f"--accept-edit {shlex.quote(name)}`.",
+        resource=f"If an edit was intended and need not run here, set the annotation {RESOLVE}=accept-edit/{name}.",
     )
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 
 from matriarch.common.errors import NO_STEP, NextStep, Refused
 from matriarch.decide.migration.advice import RESOLVE
+from matriarch.migrations.allowances import allowed_in_files
 from matriarch.migrations.drivers.base import Database, JudgesResult, Table
 from matriarch.migrations.foreign_history import ForeignHistory, read_foreign_histories
 from matriarch.migrations.harmless import is_harmless
@@ -22,15 +23,17 @@ from matriarch.migrations.history import (
     left_nothing_behind,
     with_corrections,
 )
-from matriarch.migrations.lint import Finding, lint
-from matriarch.migrations.next_steps import ADOPT, ALLOW_MISSING, allow_step, resolve_step
+from matriarch.migrations.lint import Finding, lint, with_hypertable_advice
+from matriarch.migrations.next_steps import ACCEPT_MISSING, ADOPT, accept_edit_step, allow_step, resolve_step
 from matriarch.migrations.reasons import MigrationReason
 from matriarch.migrations.selection import select_files
 from matriarch.migrations.source import Engine, MigrationFile, MigrationSource, Tool
 from matriarch.migrations.source.model import bad_source
 from matriarch.migrations.source.names import file_number
+from matriarch.migrations.squawk import BLOCKING_INDEX
 from matriarch.migrations.statements import split_statements
 
+_HAS_TIMESCALEDB = "SELECT 1 FROM pg_extension WHERE extname = 'timescaledb'"
 _SESSION_SETTING = r"(SET|RESET) (?:SESSION )?(search_path|ROLE)\b"
 _MENTIONS_SESSION_SETTING = re.compile(r"search_path|set\s+(session\s+)?role")  # cheaper than splitting the file
 _ON_DELETE_ACTION = re.compile(r"\bON\s+DELETE\s+(CASCADE|SET)\b", re.IGNORECASE)
@@ -50,14 +53,20 @@ class Plan:
     refusals: tuple[str, ...] = ()  # problems of the files that stop a deploy
     needs_adoption: str | None = None  # says which pending migrations another tool's history records
     harmless: bool = False  # the pending migrations cannot change an existing value or rule
+    allowed_in_files: tuple[str, ...] = ()  # the losses that comments in the pending files allow
+
+    def allowed(self, allow_destructive: Collection[str]) -> set[str]:
+        """Return the entries that count in a deploy: the given ones, and those of the files."""
+        return {*allow_destructive, *self.allowed_in_files}
 
     def names(self, state: State) -> tuple[str, ...]:
         return tuple(migration.name for migration in self.migrations if migration.state == state)
 
     def unallowed(self, migration: str, allow_destructive: Collection[str]) -> list[str]:
         """Return the further allowances that a migration's text asks for."""
+        allowed = self.allowed(allow_destructive)
         findings = [finding for finding in self.findings if finding.migration == migration]
-        return [entry for finding in findings for entry in finding.unallowed(allow_destructive)]
+        return [entry for finding in findings for entry in finding.unallowed(allowed)]
 
     @property
     def pending(self) -> tuple[str, ...]:
@@ -104,6 +113,7 @@ async def read_plan(database: Database, source: MigrationSource) -> Plan:
         refusals=(*selected.refusals, *_file_refusals(source, pending), *_renamed(source, pending, rows)),
         needs_adoption=needs_adoption,
         harmless=await asyncio.to_thread(is_harmless, pending, tables, database.engine),
+        allowed_in_files=allowed_in_files(pending),
     )
 
 
@@ -128,6 +138,8 @@ async def _lint_findings(
 ) -> tuple[Finding, ...]:
     """Lint the files. Where the guards cannot observe every effect, each destructive statement blocks the deploy."""
     findings = await asyncio.to_thread(lint, files, tables, database.engine)
+    if any(finding.rule == BLOCKING_INDEX for finding in findings) and await database.query(_HAS_TIMESCALEDB):
+        findings = tuple(map(with_hypertable_advice, findings))
     if not findings or await _observes_all_effects(database):
         return findings
     return tuple(replace(finding, blocks=finding.kind == "Destructive") for finding in findings)
@@ -254,6 +266,7 @@ def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_mis
             f"These migrations were changed after they were applied: {join_names(changed)}. Restore the original "
             "files, and put the change into a new migration.",
             reason=MigrationReason.CHANGED,
+            next_step=accept_edit_step(changed[0]),
         )
     if plan.needs_adoption:
         raise Refused(plan.needs_adoption, reason=MigrationReason.NOT_BASELINED)
@@ -264,7 +277,7 @@ def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_mis
         raise Refused(
             f"These migrations were applied, but are not in the directory: {join_names(missing)}. Restore the files.",
             reason=MigrationReason.MISSING,
-            next_step=ALLOW_MISSING,
+            next_step=ACCEPT_MISSING,
         )
     if plan.needs_baseline:
         raise Refused(
@@ -276,7 +289,7 @@ def check_plan(plan: Plan, allow_destructive: Collection[str] = (), *, allow_mis
             ),
         )
     blocking = (finding for finding in plan.findings if finding.blocks)
-    refuse_findings(blocking, allow_destructive)
+    refuse_findings(blocking, plan.allowed(allow_destructive))
 
 
 def refuse_findings(findings: Iterable[Finding], allow_destructive: Collection[str]) -> None:

@@ -32,8 +32,6 @@ from matriarch.sql import tokens
 
 __all__ = ["Loss", "Rehearsal", "RehearsedMigration", "check_rehearsal", "rehearse"]
 
-_FAIL_ONLY_A_CHECK = ("Unique", "Overwritten")
-
 
 @dataclass(frozen=True, slots=True)
 class RehearsedMigration:
@@ -43,7 +41,7 @@ class RehearsedMigration:
     losses: tuple[Loss, ...] = ()  # Each stops a deploy unless it is allowed.
     changed: tuple[ChangedRows, ...] = ()
     not_compared: tuple[str, ...] = ()  # tables whose rows cannot be read
-    dropped: tuple[Loss, ...] = ()  # constraints, views, overwritten columns and other losses that stop no deploy
+    dropped: tuple[Loss, ...] = ()  # unique indexes, constraints, views and other losses that stop no deploy
     moved: tuple[MovedValues, ...] = ()
     warnings: tuple[str, ...] = ()
     dropped_empty: tuple[Loss, ...] = ()  # tables and columns that were absent or empty when the copy was made
@@ -76,16 +74,15 @@ class Rehearsal:
     failure: Failure | None = None
     # Allowances for what the deploy's own checks, which compare no values, would mistake for a loss.
     verified: tuple[str, ...] = ()
+    allowed_in_files: tuple[str, ...] | None = None  # None for another tool's command, which has no files
 
-    def unallowed(self, allow_destructive: Collection[str], *, strict: bool = False) -> list[tuple[str, Loss]]:
-        """Return the losses that are not allowed, each with its migration. `strict` is for `migrate check`."""
+    def unallowed(self, allow_destructive: Collection[str]) -> list[tuple[str, Loss]]:
+        """Return the losses that are not allowed, each with its migration."""
+        allowed = {*allow_destructive, *(self.allowed_in_files or ())}
         refused: list[tuple[str, Loss]] = []
         for migration in self.migrations:
-            losses = list(migration.losses)
-            if strict:
-                losses += [loss for loss in migration.dropped if loss.kind in _FAIL_ONLY_A_CHECK]
-            allowance = Allowance.of(migration.name, allow_destructive)
-            refused += [(migration.name, loss) for loss in losses if not allowance.covers(loss.object_name)]
+            allowance = Allowance.of(migration.name, allowed)
+            refused += [(migration.name, loss) for loss in migration.losses if not allowance.covers(loss.object_name)]
         return refused
 
 
@@ -136,7 +133,8 @@ async def rehearse(
                 for migration in rehearsed
             )
             lost = {f"{migration.name}:{loss.object_name}" for migration in migrations for loss in migration.losses}
-            return Rehearsal(migrations, failure, tuple(entry for entry in verified if entry not in lost))
+            lossless = tuple(entry for entry in verified if entry not in lost)
+            return Rehearsal(migrations, failure, lossless, plan.allowed_in_files)
 
 
 def _without_tablespace_locations(file: MigrationFile) -> MigrationFile:
@@ -189,8 +187,11 @@ def _with_final_losses(
     return replace(migration, losses=tuple(losses), dropped=tuple(dropped))
 
 
-def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (), *, strict: bool = False) -> None:
-    """Raise Refused if a migration failed on the copy, or lost data there without being allowed to."""
+def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = ()) -> None:
+    """Raise Refused if a migration failed on the copy, or lost data there without being allowed to.
+
+    A check and a deploy both call this, so that they give the same verdict on the same data.
+    """
     if (failure := rehearsal.failure) is not None:
         advice = "Correct the migration or the data, and deploy again."
         if "in a read-only transaction" in failure.error or "has no handler" in failure.error:
@@ -201,9 +202,10 @@ def check_rehearsal(rehearsal: Rehearsal, allow_destructive: Collection[str] = (
             reason=MigrationReason.REHEARSAL_FAILED,
             next_step=NextStep(command=advice, resource=declare_extension(failure.error) or advice),
         )
-    if refused := rehearsal.unallowed(allow_destructive, strict=strict):
+    if refused := rehearsal.unallowed(allow_destructive):
         lost = "; ".join(f"{name} lost {loss.describe()}" for name, loss in refused)
         lost += restore_advice(loss for _, loss in refused)
-        step = allow_step(f"{name}:{loss.object_name}" for name, loss in refused)
+        entries = [f"{name}:{loss.object_name}" for name, loss in refused]
+        step = allow_step(entries, has_files=rehearsal.allowed_in_files is not None)
         message = f"In the rehearsal, {lost}. Nothing was deployed."
         raise Refused(message, reason=MigrationReason.DESTRUCTIVE, next_step=step)

@@ -12,6 +12,7 @@ from pathlib import PurePath
 from typing import Literal
 
 from matriarch.common.errors import NO_STEP, NextStep, Refused
+from matriarch.decide.migration.advice import RESOLVE
 from matriarch.migrations.drivers.base import Database, Timeouts
 from matriarch.migrations.foreign_history import ForeignHistory, read_foreign_histories
 from matriarch.migrations.history import (
@@ -21,6 +22,8 @@ from matriarch.migrations.history import (
     compare,
     new_row,
     now,
+    with_accepted_absence,
+    with_accepted_edit,
     with_corrections,
 )
 from matriarch.migrations.next_steps import ALLOW_MISSING
@@ -30,7 +33,10 @@ from matriarch.migrations.selection import select_files
 from matriarch.migrations.source import MigrationFile, MigrationSource
 from matriarch.migrations.source.names import diesel_version, file_number
 
-Resolution = Literal["applied", "rolled-back", "pending"]
+Resolution = Literal["applied", "rolled-back", "pending", "accept-edit", "accept-missing"]
+
+ALL_MISSING = "*"
+"""The name that stands for every missing migration in `accept-missing`. A squash can remove hundreds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +83,8 @@ async def resolve(
     """Record the state of each named migration. Raises Refused (NotResolvable).
 
     `applied` also accepts a pending migration. `pending` lets a deploy run a file that it would skip, or that another
-    tool's history records.
+    tool's history records. `accept-edit` and `accept-missing` keep a migration applied although its file has changed
+    or is gone. They change nothing if it needs neither, so that one script can serve every database.
     """
     source.check_engine(database.engine)
     table = HISTORY_TABLES[source.tool]
@@ -85,8 +92,17 @@ async def resolve(
     async with database.deploy_lock(Timeouts(), on_wait):
         rows = await database.read_history(table) or ()
         changes: list[HistoryRow] = []
+        missing = []
         for name, resolution in resolutions.items():
-            changes += _resolve_one(name, files.get(name), resolution, rows)
+            if resolution == "accept-missing":
+                missing.append(name)
+            elif resolution == "accept-edit":
+                changes += _accept_edit(name, source, rows)
+            else:
+                changes += _resolve_one(name, files.get(name), resolution, rows)
+        if missing:  # This comes last, because the same request may record the squashed migration as applied.
+            rows_by_id = {row.id: row for row in (*rows, *changes)}
+            changes += _accept_missing(missing, source, list(rows_by_id.values()))
         await database.create_history(table)
         await database.save_history(table, changes)
 
@@ -119,6 +135,42 @@ def _resolve_one(
     if resolution == "pending":
         return [*changes, replace(row, rolled_back_at=row.started_at, logs=MARKED_PENDING)]
     return [*changes, replace(row, finished_at=row.started_at, logs="")]
+
+
+def _accept_edit(name: str, source: MigrationSource, history: Sequence[HistoryRow]) -> list[HistoryRow]:
+    selected = select_files(source, history)
+    state = next((status.state for status in compare(selected, history) if status.name == name), None)
+    if state == "Applied":
+        return []
+    if state != "Changed":
+        raise _not_resolvable(f"{name} is not an applied migration whose file has changed.")
+    file = next(file for file in selected.files if file.name == name)
+    return [with_accepted_edit(row, file) for row in _applied_rows([name], history)]
+
+
+def _accept_missing(names: Sequence[str], source: MigrationSource, history: Sequence[HistoryRow]) -> list[HistoryRow]:
+    statuses = compare(select_files(source, history), history)
+    states = {status.name: status.state for status in statuses}
+    for name in names:
+        if name != ALL_MISSING and states.get(name) not in ("Missing", "Applied"):
+            raise _not_resolvable(f"{name} is not an applied migration whose file is missing.")
+    missing = [name for name, state in states.items() if state == "Missing"]
+    accepted = missing if ALL_MISSING in names else [name for name in missing if name in names]
+
+    # Without the refusal for missing files, the next deploy would run a squashed migration on the existing tables.
+    if accepted and (squashed := next((status.name for status in statuses if status.out_of_order), None)):
+        step = NextStep(
+            command=f"If it replaces the missing ones, add --applied {squashed}. Otherwise, first deploy it with "
+            "--allow-missing.",
+            resource=f"If it replaces the missing ones, first set the annotation {RESOLVE}=applied/{squashed}. "
+            "Otherwise, first deploy it with allowMissing.",
+        )
+        raise _not_resolvable(f"Migration {squashed} is pending, although a later one is applied.", step)
+    return [with_accepted_absence(row) for row in _applied_rows(accepted, history)]
+
+
+def _applied_rows(names: Sequence[str], history: Sequence[HistoryRow]) -> list[HistoryRow]:
+    return [row for row in history if row.migration_name in names and row.finished_at and not row.rolled_back_at]
 
 
 async def adopt(

@@ -13,9 +13,10 @@ from pathlib import Path
 
 _TIMEOUT = 60.0  # seconds
 
+BLOCKING_INDEX = "require-concurrent-index-creation"
 LOCKING_RULES = {
-    "require-concurrent-index-creation": "Blocks writes while the index is built. Use CREATE INDEX CONCURRENTLY, "
-    "on each partition if the table has some. A hypertable takes WITH (timescaledb.transaction_per_chunk) instead.",
+    BLOCKING_INDEX: "Blocks writes while the index is built. Use CREATE INDEX CONCURRENTLY, on each partition if the "
+    "table has some.",
     "require-concurrent-index-deletion": "Blocks reads and writes until it commits. Use DROP INDEX CONCURRENTLY.",
     "require-concurrent-reindex": "Blocks reads and writes while the index is built. Use REINDEX CONCURRENTLY.",
     "changing-column-type": "Blocks reads and writes, and may rewrite the table.",

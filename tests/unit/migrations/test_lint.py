@@ -10,6 +10,7 @@ from matriarch.common.errors import Refused
 from matriarch.migrations.drivers.base import Column, Table
 from matriarch.migrations.lint import lint
 from matriarch.migrations.source import Engine, MigrationFile
+from matriarch.migrations.squawk import BLOCKING_INDEX
 from matriarch.migrations.statements import split_statements
 
 COLUMNS = (Column("id"), Column("mail"))
@@ -50,6 +51,9 @@ def test_destructive_statements(sql: str, expected: list[str]) -> None:
     [
         (REBUILD.format('"id", coalesce("mail", 1)'), []),
         (REBUILD.format("*"), []),
+        (REBUILD.format("id, (SELECT id FROM owner LIMIT 1), mail"), []),
+        (REBUILD.format("id IS DISTINCT FROM 1, id, mail"), []),
+        (REBUILD.format("id, (SELECT id FROM owner LIMIT 1)"), ["drop-column"]),
         (REBUILD.format("id, mail").replace("n SELECT", "n (id, m) SELECT") + REBUILD.format("id, m"), []),
         (REBUILD.format("id"), ["drop-column"]),
         (REBUILD.format("*") + "DROP TABLE guest", ["drop-table"]),
@@ -73,6 +77,13 @@ def test_a_sqlite_rebuild_is_destructive_only_if_data_disappears(sql: str, expec
         ("REPACK (CONCURRENTLY false) guest", ["exclusive-lock"]),
         ("REPACK (VERBOSE, CONCURRENTLY) guest", []),
         ("CREATE INDEX CONCURRENTLY i ON guest (mail); CREATE TABLE n (a int); CREATE INDEX ON n (a)", []),
+        ("CREATE TABLE n (a int); ALTER TABLE n ADD FOREIGN KEY (a) REFERENCES guest", []),
+        (
+            "CREATE TABLE n (a int); ALTER TABLE guest ADD FOREIGN KEY (id) REFERENCES n",
+            ["adding-foreign-key-constraint"],
+        ),
+        ('CREATE TABLE n (a int); CREATE INDEX "I" ON n (a); DROP INDEX public."I"', []),
+        ("CREATE INDEX ON guest (mail); DROP INDEX old", [BLOCKING_INDEX, "require-concurrent-index-deletion"]),
     ],
 )
 def test_locking_statements(sql: str, expected: list[str]) -> None:

@@ -309,7 +309,8 @@ spec:
                           type: string
                 allowDestructive:
                   description: 'The losses to allow: `NAME:table`, `NAME:table.column`, or `NAME` for all of that migration.
-                    For `tool: command`, NAME is the image.'
+                    For `tool: command`, NAME is the image. A file can instead allow its own loss, with the comment `-- matriarch:
+                    allow-destructive table.column`.'
                   maxItems: 200
                   type: array
                   x-kubernetes-list-type: atomic

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from matriarch.cli.options import BackupId, Json, OutputOptions, StoreOptions, Unencrypted, Yes, wants_json
+from matriarch.cli.options import Json, OutputOptions, StoreOptions, Unencrypted, Yes, wants_json
 from matriarch.cli.terminal import confirm, usage
 from matriarch.cli.tree import App
 
 if TYPE_CHECKING:
     from matriarch.cli.standalone.migrate import Target
-    from matriarch.cli.standalone.migration_check import CheckedData
+    from matriarch.cli.standalone.migration_check_copy import CheckedData
     from matriarch.migrations.database import Timeouts
     from matriarch.migrations.other_tools.local_command import LocalCommand
 
@@ -100,7 +100,9 @@ class DeployOptions(ApplyOptions):
 
 @dataclass(frozen=True, kw_only=True, repr=False)
 class CheckCommandOptions(ApplyOptions):
-    backup: BackupId = "latest"
+    backup: Annotated[
+        str | None, typer.Option("--backup", help="Check on this backup, or latest, and not on the database itself.")
+    ] = None
     allow_unencrypted: Unencrypted = False
     database: Annotated[str | None, typer.Option(help="The database to check, if the backup has several.")] = None
     empty: Annotated[
@@ -149,8 +151,8 @@ def check(
 ) -> None:
     """Rehearse the pending migrations on a copy, and change nothing.
 
-    The copy is restored from the newest backup in --store, or else taken from --url. With neither, it is empty. Exits
-    with 1 if a migration fails, loses data or a unique index, or exchanges columns.
+    The copy is taken from the database. If that is out of reach, or the store is another database's, it is restored
+    from the newest backup. With neither, it is empty. Exits with 1 if a migration fails or loses data.
     """
     from matriarch.cli.standalone import migration_check
     from matriarch.cli.standalone.migration_command import confirm_rehearsal
@@ -178,17 +180,19 @@ def check(
 
 def _checked_data(options: CheckCommandOptions) -> CheckedData:
     from matriarch.cli.standalone.context import StoreAccess
-    from matriarch.cli.standalone.migration_check import CheckedData
+    from matriarch.cli.standalone.migration_check_copy import CheckedData
     from matriarch.common.database_url import is_sqlite_url, sqlite_path
     from matriarch.settings.project import Project
 
     if options.empty:
         return CheckedData(engine=options.empty)
     project = Project.find()
-    if options.store or options.backup != "latest" or (options.url is None and project.may_have_backups):
+    if options.store or options.backup or (options.url is None and project.may_have_backups):
         named = project.database(options.url, quiet=True)
-        access = StoreAccess.for_reading(options, options.backup)
-        return CheckedData(access=access, url=named.url if named else None, database=options.database)
+        access = StoreAccess.for_reading(options, options.backup or "latest")
+        url = named.url if named else None
+        only_backup = bool(options.backup or options.database)
+        return CheckedData(access=access, url=url, only_backup=only_backup, database=options.database)
     if (database := project.database(options.url)) is None:
         return CheckedData()
     if database.file and is_sqlite_url(database.url) and not sqlite_path(database.url).exists():  # a fresh clone
@@ -273,19 +277,32 @@ def resolve(
         list[str] | None,
         typer.Option(metavar="NAME", help="Let this file run, although it is skipped or another tool records it."),
     ] = None,
+    accept_edit: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="Accept the edited file of this applied migration.")
+    ] = None,
+    accept_missing: Annotated[
+        list[str] | None,
+        typer.Option(metavar="NAME", help="Accept that this applied migration has no file. '*': all that have none."),
+    ] = None,
     url: Url = None,
     options: MigrationOptions,
 ) -> None:
-    """Correct the history, as after a failed migration.
+    """Correct the history, as after a failed migration, an edit or a squash.
 
     No migration is run or undone. Each option can be repeated.
     """
-    if not (applied or rolled_back or pending):
-        usage("Give --applied NAME, --rolled-back NAME or --pending NAME.")
+    if not (applied or rolled_back or pending or accept_edit or accept_missing):
+        usage("Give --applied, --rolled-back, --pending, --accept-edit or --accept-missing, with a migration's name.")
     from matriarch.cli.standalone import migrate
     from matriarch.migrations.resolve import Resolution
 
-    requested: dict[Resolution, list[str] | None] = {"applied": applied, "rolled-back": rolled_back, "pending": pending}
+    requested: dict[Resolution, list[str] | None] = {
+        "applied": applied,
+        "rolled-back": rolled_back,
+        "pending": pending,
+        "accept-edit": accept_edit,
+        "accept-missing": accept_missing,
+    }
     migrate.resolve(
         options.target(required_url(url)),
         [(name, resolution) for resolution, names in requested.items() for name in names or []],

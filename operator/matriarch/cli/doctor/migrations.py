@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from matriarch.cli.doctor.check import Check, Fault, listed, or_pass
 from matriarch.decide.migration.advice import physical_rollback
+from matriarch.migrations.next_steps import ACCEPT_MISSING, accept_edit_step
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,14 +70,17 @@ def _file_checks(facts: MigrationFacts) -> Iterator[Check]:
         detail = f"The release has not finished. {facts.unfinished.message}"
         yield Check("files", "warn", detail, f"kubectl describe migration {facts.resource}")
     history = facts.history or MigrationHistory()
+    in_resource = bool(facts.resource)
     if history.changed:
-        step = "Restore the original files, and put the change into a new migration."
+        restore = "Restore the original files, and put the change into a new migration."
+        step = accept_edit_step(history.changed[0]).after(restore, in_resource=in_resource)
         yield Check("files", "fail", f"Changed after they were applied: {listed(history.changed)}.", step)
     if history.needs_baseline and history.pending:
         step = "Record the migrations that it already contains with `matriarch migrate adopt`."
         yield Check("files", "fail", "The database has tables, but no migration history.", step)
     if history.missing:
-        step = "Restore the files, or check that this is the right release."
+        restore = "Restore the files, or check that this is the right release."
+        step = ACCEPT_MISSING.after(restore, in_resource=in_resource)
         yield Check("files", "warn", f"Applied, but without a file: {listed(history.missing)}.", step)
     if history.pending:
         step = f"kubectl describe migration {facts.resource}" if facts.resource else "Run `matriarch migrate deploy`."

@@ -34,6 +34,13 @@ if TYPE_CHECKING:  # These load the backup engines, which a deploy without a bac
     from matriarch.migrations.rehearsal import Rehearsal
 
 _INTERRUPTED = "`matriarch migrate status` shows which migrations were applied"
+_RECORDED_AS: dict[resolving.Resolution, str] = {
+    "applied": "applied",
+    "rolled-back": "rolled back",
+    "pending": "pending",
+    "accept-edit": "applied, with its present file",
+    "accept-missing": "applied, and needs no file",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +131,7 @@ class DeployDisplay:
     def on_plan(self, plan: Plan) -> None:
         self.result = DeployResult(plan)
         warn(*plan.warnings)
-        _notes([*report.format_history_warnings(plan), *report.format_findings(plan)])
+        _notes([*report.format_history_warnings(plan), *report.format_findings(plan.findings)])
 
     def on_progress(self, progress: DeployProgress) -> None:
         if progress.step == "Waiting":
@@ -245,7 +252,8 @@ def resolve(target: Target, requests: Sequence[tuple[str, resolving.Resolution]]
         show_json({**resolved[-1], "resolved": resolved})
         return
     for name, resolution in resolutions.items():
-        show(printable(f"{name} is recorded as {resolution.replace('-', ' ')}."))
+        subject = "Every missing migration" if name == resolving.ALL_MISSING else name
+        show(printable(f"{subject} is recorded as {_RECORDED_AS[resolution]}."))
 
 
 def adopt(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 
-from matriarch.cli.standalone.migration_report import REHEARSAL_COLUMNS, describe_finding, rehearsal_rows
+from matriarch.cli.standalone.migration_report import REHEARSAL_COLUMNS, format_findings, rehearsal_rows
 from matriarch.cli.terminal import table
 from matriarch.common.console import printable
 from matriarch.common.errors import MatriarchError
@@ -18,7 +18,8 @@ _MARKUP = re.compile(r"[\\`*\[\]<>|~&$]|\b_|_\b")  # An underscore inside a word
 def format_text(report: CheckReport, error: MatriarchError | None) -> str:
     """The error itself goes to stderr."""
     rows = rehearsal_rows(report.rehearsal) if report.rehearsal else []
-    notes = [*_warnings(report), *(f"not checked: {text}" for text in report.not_checked)]
+    not_checked = [f"not checked: {text}" for text in report.not_checked]
+    notes = [*_about_data(report), *not_checked, *_other_warnings(report)]
     parts = [
         table(REHEARSAL_COLUMNS, rows) if rows else "",
         "\n".join(map(printable, notes)),
@@ -38,7 +39,11 @@ def format_markdown(report: CheckReport, error: MatriarchError | None) -> str:
         rows = [_row(head), _row(["---"] * len(head))]
         rows += map(_row, rehearsal_rows(report.rehearsal))
         parts.append("\n".join(rows))
-    parts += [_section("Warnings", _warnings(report)), _section("Not checked", report.not_checked)]
+    parts += [
+        _section("Data", _about_data(report)),
+        _section("Not checked", report.not_checked),
+        _section("Warnings", _other_warnings(report)),
+    ]
     text = "\n\n".join(filter(None, parts))
     if len(text) > _MAX_COMMENT_LENGTH:
         return f"{text[:_MAX_COMMENT_LENGTH]}\n\nThe rest is in the JSON output."
@@ -49,7 +54,7 @@ def _verdict(report: CheckReport, error: MatriarchError | None) -> str:
     if error is not None:
         return "Not safe to deploy" if report.rehearsal or report.pending else "Failed"
     if report.rehearsal is None:
-        return "No migration is pending"
+        return "No migration is pending in the backup" if report.backup else "No migration is pending"
     return "Passed, with limits" if report.not_checked else "Safe to deploy"
 
 
@@ -59,13 +64,17 @@ def _basis(report: CheckReport) -> str:
     return f"Checked on {report.checked_on}." if report.checked_on else ""
 
 
-def _warnings(report: CheckReport) -> list[str]:
+def _about_data(report: CheckReport) -> list[str]:
     rehearsed = report.rehearsal.migrations if report.rehearsal else ()
-    lines = [describe_finding(finding) for finding in report.findings]
-    lines += [f"warning: {warning}" for warning in report.warnings]
+    lines = format_findings(finding for finding in report.findings if finding.concerns_data)
     for migration in rehearsed:
         lines += [f"warning: {migration.name}: {warning}" for warning in migration.warnings]
     return lines
+
+
+def _other_warnings(report: CheckReport) -> list[str]:
+    lines = [f"warning: {warning}" for warning in report.warnings]
+    return lines + format_findings(finding for finding in report.findings if not finding.concerns_data)
 
 
 def _section(title: str, lines: Sequence[str]) -> str:

@@ -113,7 +113,7 @@ class RowComparison:
                 changed = max(changed, mapped)
 
         if remaining > 1:
-            self.found.dropped += self._made_constant(altered)
+            self.found.losses += self._made_constant(altered)
         if changed > 0:
             names = tuple(column.new.name for column in self.columns if column in altered)
             self.found.changed.append(ChangedRows(label, changed, names))

@@ -75,8 +75,9 @@ _CREATE_HISTORY = """CREATE TABLE {} (
 _COLUMNS = "id, checksum, finished_at, migration_name, logs, rolled_back_at, started_at, applied_steps_count"
 _SAVE_ROW = """
     INSERT INTO {} ({}) VALUES ({})
-    ON CONFLICT (id) DO UPDATE SET finished_at = excluded.finished_at, logs = excluded.logs,
-        rolled_back_at = excluded.rolled_back_at, applied_steps_count = excluded.applied_steps_count
+    ON CONFLICT (id) DO UPDATE SET checksum = excluded.checksum, finished_at = excluded.finished_at,
+        logs = excluded.logs, rolled_back_at = excluded.rolled_back_at,
+        applied_steps_count = excluded.applied_steps_count
 """
 _DEFAULT_SCHEMA = """
     SELECT coalesce((SELECT n.nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace

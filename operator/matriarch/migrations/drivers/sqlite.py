@@ -67,8 +67,9 @@ _COLUMNS = "id, checksum, finished_at, migration_name, logs, rolled_back_at, sta
 _TIMES = (2, 5, 6)  # positions in _COLUMNS
 _SAVE_ROW = """
     INSERT INTO {} ({}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)
-    ON CONFLICT (id) DO UPDATE SET finished_at = excluded.finished_at, logs = excluded.logs,
-        rolled_back_at = excluded.rolled_back_at, applied_steps_count = excluded.applied_steps_count
+    ON CONFLICT (id) DO UPDATE SET checksum = excluded.checksum, finished_at = excluded.finished_at,
+        logs = excluded.logs, rolled_back_at = excluded.rolled_back_at,
+        applied_steps_count = excluded.applied_steps_count
 """
 _TABLES = """
     SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual')
