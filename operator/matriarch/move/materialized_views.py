@@ -48,7 +48,7 @@ async def refresh_views(session: Session, schema: str, table_oids: Collection[in
         # The view must hold what the application's own refresh would give it, and no row that a policy hides.
         settings = application.of_roles(view["owner"]) | {"row_security": "on", RESTRICTED_KINDS: ""}
         refresh = f"REFRESH MATERIALIZED VIEW {view['identifier']}"
-        own_settings = dict(await session.fetch(_SETTINGS, list(settings)))
+        own_settings = {row[0]: row[1] for row in await session.fetch(_SETTINGS, list(settings))}
         try:
             await session.execute(adopt_sql(settings) + with_function_paths(refresh, settings["search_path"]))
         except STATEMENT_ERRORS as error:

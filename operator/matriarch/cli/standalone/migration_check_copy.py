@@ -59,14 +59,16 @@ async def make_copy(
         return
 
     async with contextlib.AsyncExitStack() as cleanup:
-        live = None
+        chosen: Copy | None = None
         if data.url is not None and not data.only_backup and await _is_backed_up_in(access, data.url, report):
             try:
-                live = await cleanup.enter_async_context(_copy_of_database(data.url, options, report, tracker, stop))
+                chosen = await cleanup.enter_async_context(_copy_of_database(data.url, options, report, tracker, stop))
             except MatriarchError as error:  # A pull request's job may have a login that cannot read every table.
                 stop.check()
                 _report_unreachable(error, report)
-        yield live or await cleanup.enter_async_context(_copy_of_backup(access, data.url, options, report))
+        if chosen is None:
+            chosen = await cleanup.enter_async_context(_copy_of_backup(access, data.url, options, report))
+        yield chosen
 
 
 async def _is_backed_up_in(access: StoreAccess, url: str, report: CheckReport) -> bool:
