@@ -174,7 +174,7 @@ def test_the_terminal_is_bounded_the_report_is_complete_and_neither_shows_a_valu
         WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 30000)
         INSERT INTO t SELECT i, iif(i = 20000, CAST(x'ff' AS TEXT), 'hunter2') FROM n;
     """)
-    databases.postgres("CREATE TABLE t (id integer, token varchar(3))")
+    databases.postgres("CREATE TABLE t (id integer PRIMARY KEY, token varchar(3))")
     report = tmp_path / "report.jsonl"
 
     output, errors = databases.run("--dry-run", "--report", report, exit_code=1)
