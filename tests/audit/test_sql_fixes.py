@@ -109,7 +109,11 @@ SQLITE = (
     Case("large-wal", "CREATE TABLE t AS SELECT zeroblob(900000)", thresholds={"WAL_BYTES": 100_000}),
     Case("foreign-key-violation", 'INSERT INTO "order" (owner) VALUES (9)'),
     Case("unindexed-foreign-key"),
-    Case("missing-index", use='SELECT * FROM "order" WHERE "due date" = 1'),
+    Case(
+        "missing-index",
+        'INSERT INTO "order" VALUES ' + ", ".join(["(NULL, 2)"] * 200),
+        use='SELECT * FROM "order" WHERE "due date" = 1',
+    ),
 )
 
 
@@ -248,7 +252,7 @@ async def test_a_sqlite_fix(tmp_path, monkeypatch, case):
         if case.kind == "foreign-key-violation":  # Its SQL lists the rows that the user has to correct or delete.
             application.executemany('DELETE FROM "order" WHERE rowid = ?', [row[1:2] for row in rows])
         assert await findings() == []
-        rows = application.execute('INSERT INTO "order" VALUES (1, 1); SELECT * FROM "order"').fetchall()
+        rows = application.execute('INSERT INTO "order" VALUES (1, 1); SELECT * FROM "order" WHERE owner').fetchall()
         assert rows == [(1, 1), (1, 1)]
 
 

@@ -104,9 +104,15 @@ async def test_the_advice_replaces_dropped_indexes(codepal, analyze):
         ("SELECT * FROM User ORDER BY createdAt DESC LIMIT 9", "full-scan", []),
         (
             "SELECT * FROM Project WHERE ownerId = ? ORDER BY updatedAt DESC, name",
-            "missing-index",
-            ["Project(ownerId, updatedAt, name)"],
+            "index-not-advised",  # An owner has too few projects.
+            ["Project(ownerId, updatedAt, name) in statement 1"],
         ),
+        (
+            "SELECT * FROM User WHERE role = ? ORDER BY updatedAt DESC, name LIMIT ? OFFSET ?",
+            "missing-index",
+            ["User(role, updatedAt, name)"],
+        ),
+        ("DELETE FROM Session WHERE expires < ?", "missing-index", ["Session(expires)"]),
         ("SELECT * FROM User WHERE 1=1 ORDER BY createdAt LIMIT 9", "missing-index", ["User(createdAt)"]),
         ("SELECT * FROM User WHERE name LIKE '%a%' ORDER BY createdAt LIMIT 9", "missing-index", []),
         ("SELECT * FROM User u WHERE u.name LIKE '%a%'", "full-scan", ["User in statement 1"]),
@@ -120,10 +126,14 @@ async def test_plans(template, query, kind, expected):
     assert await subjects(template, kind, query) == expected
 
 
-async def test_statements_are_never_run(codepal, tmp_path):
+async def test_statements_change_no_file(codepal, tmp_path):
     before = codepal.read_bytes()
     await subjects(
-        codepal, "", "DELETE FROM User", f"VACUUM INTO '{tmp_path}/a'", f"SELECT 1; ATTACH '{tmp_path}/b' AS b"
+        codepal,
+        "",
+        "DELETE FROM User WHERE name > ?",
+        f"VACUUM INTO '{tmp_path}/a'",
+        f"SELECT * FROM User WHERE name = ?; ATTACH '{tmp_path}/b' AS b",
     )
     assert (list(tmp_path.iterdir()), codepal.read_bytes()) == ([codepal], before)
 
@@ -199,7 +209,8 @@ async def test_a_schema_with_the_applications_own_collation_and_virtual_tables(t
         )
     assert all([(await SqliteSource(path).inspect(topic)).healthy for topic in TOPICS])
     queries = ("SELECT * FROM ones", "SELECT * FROM search WHERE search MATCH 'x'")
-    assert [finding.subject for finding in (await SqliteSource(path, queries=queries).report()).findings] == ['a"b(n)']
+    (finding,) = (await SqliteSource(path, queries=queries).report()).findings
+    assert (finding.id, finding.subject) == ("index-not-advised", 'a"b(n) in statement 1')
 
 
 async def test_a_missing_file_is_not_created_and_another_file_is_refused(tmp_path):

@@ -62,6 +62,11 @@ def read_tables(connection: apsw.Connection) -> list[str]:
     return [name for (name,) in connection.execute(query)]
 
 
+def read_names(connection: apsw.Connection) -> set[str]:
+    """Return the names that a new index cannot have, in lower case."""
+    return {name.lower() for (name,) in connection.execute("SELECT name FROM sqlite_schema")}
+
+
 def read_indexes(connection: apsw.Connection) -> list[Index]:
     return [
         Index(str(name), table, _index_columns(connection, str(name)), bool(unique), bool(partial))

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from matriarch.insights.redact import redact
-from matriarch.insights.sqlite.advisor import Advice, IndexColumn
+from matriarch.insights.schema_changes import ADD_INDEX
+from matriarch.insights.sqlite.advisor import Advice, Rejection
 from matriarch.insights.sqlite.collectors import MAX_COUNTED_ROWS, ForeignKey, Pages, Violation
+from matriarch.insights.sqlite.plans import Candidate
 from matriarch.postgres.sql import quote
 from matriarch.reports.insights import Finding, Value
 
@@ -16,6 +19,7 @@ FREE_BYTES = 16 * MIB
 FREE_SHARE = 0.25
 WAL_BYTES = 64 * MIB  # SQLite checkpoints at about 4 MiB, and Litestream later.
 LARGE_TABLE_ROWS = 1000
+FEW_PARENTS = 20
 
 RowCounts = Mapping[str, int | None]
 
@@ -61,24 +65,28 @@ def foreign_key_violations(violations: Iterable[Violation]) -> Iterator[Finding]
         )
 
 
-def unindexed_foreign_keys(keys: Iterable[ForeignKey], rows: RowCounts) -> Iterator[Finding]:
+def unindexed_foreign_keys(keys: Iterable[ForeignKey], rows: RowCounts, names: Collection[str]) -> Iterator[Finding]:
     """These are hints, because only the workload shows whether the index is worth its cost."""
     for key in keys:
+        # An index on a key with few values saves little, and without statistics SQLite prefers it to better ones.
+        if (rows.get(key.table) or 0) >= LARGE_TABLE_ROWS and (rows.get(key.parent) or FEW_PARENTS) < FEW_PARENTS:
+            continue
+        index = Candidate.on(key.table, key.columns)
         yield Finding(
             id="unindexed-foreign-key",
             severity="info",
-            subject=f"{key.table}({', '.join(key.columns)})",
-            title=f"The foreign key {key.table}({', '.join(key.columns)}) has no index",
-            fix=f"Create the index if you look rows up by this key, or delete rows of {key.parent}. Each such "
-            f"statement scans {key.table}.",
+            subject=str(index),
+            title=f"The foreign key {index} has no index",
+            fix=f"It needs one if you look rows up by this key, or delete rows of {key.parent}. Each such statement "
+            f"scans {key.table}. {ADD_INDEX}",
             evidence={"parent": key.parent, **_row_evidence(rows.get(key.table))},
-            sql=_create_index(key.table, [IndexColumn(name) for name in key.columns]),
+            sql=index.create_sql(_unused_name(index, names)),
         )
 
 
-def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding]:
-    """Report each advised index once, and the scans and sorts that no advised index removes."""
-    advised: set[str] = set()
+def plan_findings(advice: Iterable[Advice], rows: RowCounts, names: Collection[str]) -> Iterator[Finding]:
+    """Report the advised indexes, and the scans and sorts that remain. `names` are those in use, in lower case."""
+    taken = set(names)
     for result in advice:
         name = f"statement {result.number}"
         query = redact(result.statement)
@@ -94,24 +102,12 @@ def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding
                 query=query,
             )
         for index in result.indexes:
-            column_list = ", ".join(column.name for column in index.columns)
-            subject = f"{index.table}({column_list})"
-            if subject in advised:
-                continue
-            advised.add(subject)
-            large = (rows.get(index.table) or 0) >= LARGE_TABLE_ROWS
-            yield Finding(
-                id="missing-index",
-                severity="warning" if large and index.avoids_scan else "info",
-                subject=subject,
-                title=f"An index on {subject} avoids {'a full scan' if index.avoids_scan else 'a sort'} in {name}",
-                fix="Create the index in a migration. SQLite's planner chose it on a copy of the schema.",
-                evidence={"statement": result.number, **_row_evidence(rows.get(index.table))},
-                sql=_create_index(index.table, index.columns),
-                query=query,
-                plan=f"before: {'; '.join(result.plan)}\nafter:  {'; '.join(result.plan_after)}",
-                basis="estimated",
-            )
+            index_name = _unused_name(index, taken)
+            taken.add(index_name.lower())
+            yield _missing_index(result, index, index_name, rows.get(index.table))
+        if result.rejection:
+            yield _index_not_advised(result, result.rejection, rows.get(result.rejection.index.table))
+            continue
         for table in result.scanned_tables:
             yield Finding(
                 id="full-scan",
@@ -137,11 +133,56 @@ def plan_findings(advice: Iterable[Advice], rows: RowCounts) -> Iterator[Finding
             )
 
 
+def _missing_index(advice: Advice, index: Candidate, index_name: str, rows: int | None) -> Finding:
+    before, after = advice.steps
+    avoided = "a full scan" if advice.avoids_scan else "a sort"
+    others = ", ".join(str(other) for other in advice.indexes if other != index)
+    return Finding(
+        id="missing-index",
+        severity="warning" if advice.avoids_scan and (rows or 0) >= LARGE_TABLE_ROWS else "info",
+        subject=str(index),
+        title=f"An index on {index} avoids {avoided} in statement {advice.number}",
+        fix=f"{ADD_INDEX} It was measured together with {others}." if others else ADD_INDEX,
+        evidence={"statement": advice.number, **_row_evidence(rows), "stepsBefore": before, "stepsAfter": after},
+        sql=index.create_sql(index_name),
+        query=redact(advice.statement),
+        plan=f"before: {'; '.join(advice.plan)}\nafter:  {'; '.join(advice.plan_after)}",
+        basis="estimated",
+    )
+
+
+def _index_not_advised(advice: Advice, rejection: Rejection, rows: int | None) -> Finding:
+    evidence: dict[str, Value] = {"statement": advice.number, **_row_evidence(rows)}
+    change = rejection.change
+    if change is None:
+        cause = "The statement failed with values from the table. Replace its parameters with typical values."
+    elif change.is_harmful:
+        cause = f"Statement {change.number} would do more work with it."
+        evidence["slowerStatement"] = change.number
+    elif (rows or 0) < LARGE_TABLE_ROWS:
+        cause = "The table is too small to show a gain. If it is larger in production, analyze a copy of that database."
+    else:
+        cause = "It does not halve the statement's work on this data. Add a more selective condition, or a LIMIT."
+    if change is not None:
+        evidence["stepsBefore"], evidence["stepsAfter"] = change.typical
+    return Finding(
+        id="index-not-advised",
+        severity="info",
+        subject=f"{rejection.index} in statement {advice.number}",
+        title=f"An index on {rejection.index} fits statement {advice.number}, but is not advised",
+        fix=cause,
+        evidence=evidence,
+        query=redact(advice.statement),
+        plan="\n".join(advice.plan),
+    )
+
+
 def _row_evidence(rows: int | None) -> dict[str, Value]:
     return {"minimumRows" if rows == MAX_COUNTED_ROWS else "rows": rows}
 
 
-def _create_index(table: str, columns: Sequence[IndexColumn]) -> str:
-    name = re.sub(r"\W", "_", "_".join((table, *(column.name for column in columns), "idx")))  # as Prisma names it
-    column_list = ", ".join(column.sql for column in columns)
-    return f"CREATE INDEX {quote(name)} ON {quote(table)} ({column_list});"
+def _unused_name(index: Candidate, taken: Collection[str]) -> str:
+    """Name the index as Prisma does. A partial index, or one in another order, may already have that name."""
+    stem = re.sub(r"\W", "_", "_".join((index.table, *(column.name for column in index.columns), "idx")))
+    numbered = (f"{stem}{number}" for number in itertools.count(2))
+    return next(name for name in itertools.chain([stem], numbered) if name.lower() not in taken)
