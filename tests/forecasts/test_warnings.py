@@ -79,6 +79,17 @@ def test_growth_that_fills_the_volume_in_eight_hours_is_reported_at_once(name, d
     assert during[1].findings[0].evidence["expectedInSeconds"] == pytest.approx(7 * HOUR, rel=0.4)
 
 
+@pytest.mark.parametrize(("bounded_mib", "is_reported"), [(lambda wal: wal, False), (lambda wal: 48, True)])
+def test_wal_is_no_growth_until_it_passes_the_size_at_which_it_is_recycled(bounded_mib, is_reported):
+    def metrics(hour):
+        wal = 48 + round(96 * hour)
+        used = 60 + wal
+        return {"volume_used_bytes": used << 20, "volume_bytes": 2 * GIB, "bounded_wal_bytes": bounded_mib(wal) << 20}
+
+    (report,) = replay(metrics, [4], days=0)
+    assert (bool(report.findings), report.volume_growth is not None) == (is_reported, is_reported)
+
+
 def test_the_volume_grows_before_lasting_growth_reaches_the_threshold():
     (report,) = volume(FILLS["steadily"], [3])
     assert report.disk.current < 75 * GIB

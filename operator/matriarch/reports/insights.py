@@ -1,7 +1,7 @@
 """The documents in which insights travel: from a monitor to the REST API, the dashboard and the command line.
 
-Only `query` and `plan` fields may hold a user's SQL, and never with literal values. Callers without the permission for
-query text get documents in which those fields are None.
+Only `query`, `parent_query` and `plan` fields may hold a user's SQL, and never with literal values. Callers without the
+permission for query text get documents in which those fields are None.
 """
 
 from __future__ import annotations
@@ -41,6 +41,11 @@ class Finding(Document):
     plan: str | None = None
     basis: Basis | None = None
     """For index advice: `estimated` if the planner compared plans with and without the index, otherwise `unchecked`."""
+    parent_query: str | None = None
+    """For `n-plus-one`: the query for each of whose rows `query` runs."""
+
+    def without_query_text(self) -> Finding:
+        return replace(self, query=None, parent_query=None, plan=None)
 
 
 class SkippedCheck(Document):
@@ -107,7 +112,7 @@ class Report(Document):
         return replace(self, findings=worst_first([*self.findings, *more]))
 
     def without_query_text(self) -> Report:
-        findings = tuple(replace(finding, query=None, plan=None) for finding in self.findings)
+        findings = tuple(finding.without_query_text() for finding in self.findings)
         queries = tuple(replace(stats, query=None) for stats in self.queries)
         return replace(self, findings=findings, queries=queries, has_query_text=False)
 
@@ -133,6 +138,8 @@ class MetricPoint(Document):
     memory_bytes: int | None = None
     errors: int | None = None  # counted within the step, which the instance may have observed only in part
     connection_failures: int | None = None  # likewise
+    bounded_wal_bytes: int | None = None
+    """The WAL on the volume, up to the size at which PostgreSQL recycles it. None if that size would not fit."""
 
 
 class History(Document):

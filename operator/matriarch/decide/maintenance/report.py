@@ -203,14 +203,12 @@ def _bounded_task(task: TaskResult, entries: int) -> TaskResult:
 
 def _shortened(finding: Finding) -> Finding:
     return replace(
-        finding,
+        finding.without_query_text(),
         subject=finding.subject[:MAX_TEXT],
         title=finding.title[:MAX_TEXT],
         fix=finding.fix[:MAX_TEXT],
         evidence={key: value for key, value in finding.evidence.items() if len(str(value)) <= MAX_TEXT},
         sql=finding.sql if len(finding.sql or "") <= MAX_TEXT else None,  # a truncated statement could do harm
-        query=None,
-        plan=None,
     )
 
 

@@ -62,7 +62,7 @@ def read_series(store: HistoryStore, instance: str, now: float) -> Iterator[Seri
         return lambda point: read(point) if point.instance == instance else None
 
     if (used := latest.volume_used_bytes) is not None:
-        yield accumulating("disk", own(lambda point: point.volume_used_bytes), used, latest.volume_bytes)
+        yield accumulating("disk", own(lambda point: _used_with_wal_of(latest, point)), used, latest.volume_bytes)
     elif (size := latest.database_bytes) is not None:
         yield accumulating("database-size", own(lambda point: point.database_bytes), size, None)
     if latest.connections is not None:
@@ -81,6 +81,16 @@ def read_series(store: HistoryStore, instance: str, now: float) -> Iterator[Seri
         last = usages[max(usages)]
         samples = _as_samples({min(start + STEP_SECONDS, now): usage.used for start, usage in usages.items()})
         yield Series("sequence", name, until_now(values, last.used), last.limit, database=database, samples=samples)
+
+
+def _used_with_wal_of(latest: MetricPoint, point: MetricPoint) -> int | None:
+    """Return a volume's use at `point`, as if its WAL had always had the latest size.
+
+    The WAL of a new cluster grows quickly, until PostgreSQL starts to recycle it. That growth does not continue.
+    """
+    if point.volume_used_bytes is None or point.bounded_wal_bytes is None or latest.bounded_wal_bytes is None:
+        return point.volume_used_bytes
+    return point.volume_used_bytes - point.bounded_wal_bytes + latest.bounded_wal_bytes
 
 
 def _finest(histories: Sequence[History], read: _Read) -> Samples:

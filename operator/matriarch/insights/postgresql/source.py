@@ -73,8 +73,13 @@ class PostgresSource:
     async def sample(self) -> None:
         now = self._clock()
         server = self._server
+        bounded_wal_bytes = None
         async with statistics.transaction(server.connect, server.statistics_database) as connection:
             metrics = await statistics.read_metrics(connection)
+            extra = self._extra_metrics()
+            if extra.volume_bytes and extra.volume_used_bytes is not None:
+                free_bytes = extra.volume_bytes - extra.volume_used_bytes
+                bounded_wal_bytes = await statistics.read_bounded_wal_bytes(connection, free_bytes)
             transactions_per_second = await self._traffic.transactions_per_second(connection, now)
             if abs(now - self._statements_time) >= STATEMENT_SECONDS:
                 self._statements_time = now
@@ -85,7 +90,6 @@ class PostgresSource:
             if indexes_due:
                 limits = await statistics.read_limits(connection)
                 await asyncio.to_thread(self.store.record_limits, server.instance, now, limits)
-        extra = self._extra_metrics()
         errors = self._increase("errors", extra.errors)
         connection_failures = self._increase("connection failures", extra.connection_failures)
         point = MetricPoint(
@@ -102,6 +106,7 @@ class PostgresSource:
             memory_bytes=extra.memory_bytes,
             errors=errors,
             connection_failures=connection_failures,
+            bounded_wal_bytes=bounded_wal_bytes,
             **metrics,
         )
         await asyncio.to_thread(self.store.record_metrics, point)

@@ -82,6 +82,10 @@ SELECT current_setting('max_connections')::int - current_setting('superuser_rese
        - coalesce(current_setting('reserved_connections', true)::int, 0),
        current_setting('autovacuum_freeze_max_age')::int"""
 
+_WAL = """
+SELECT (SELECT coalesce(sum(size), 0)::bigint FROM pg_ls_waldir()),
+       pg_size_bytes(current_setting('max_wal_size')) + pg_size_bytes(current_setting('wal_keep_size'))"""
+
 # `ranges` has each sequence's bounds, capped by its column if that is a smallint (type 21) or an integer (type 23).
 # `uses` reads how much of each range is used.
 # Each read takes an entry in the shared lock table, which is why only the 500 smallest ranges are read.
@@ -200,6 +204,17 @@ async def read_index_scans(connection: Connection, database: str, limit: int = M
 
 async def read_limits(connection: Connection) -> Limits:
     return Limits(*(await connection.fetch(_LIMITS))[0])
+
+
+async def read_bounded_wal_bytes(connection: Connection, free_bytes: int) -> int | None:
+    """Read the size of the WAL, as far as PostgreSQL's settings explain it. More is retained by a slot or a fault."""
+    try:
+        async with savepoint(connection):
+            ((size, bound),) = await connection.fetch(_WAL)
+    except asyncpg.InsufficientPrivilegeError:
+        return None
+    fits = bound - size < free_bytes  # Otherwise the volume is full before the WAL stops growing.
+    return int(min(size, bound)) if fits else None
 
 
 async def read_sequences(connection: Connection, database: str) -> dict[Key, Usage]:
