@@ -25,6 +25,8 @@ T = TypeVar("T")
 
 MAX_QUERIES = 10
 _QUERY_WIDTH = 80
+_GENERATE_MIGRATION = "Change the Prisma schema, run `npx prisma migrate dev --create-only`, and deploy that migration."
+_KEEP_WRITING = "So that writes continue, give each index its own migration, and add CONCURRENTLY after INDEX in it."
 _UNIT = re.compile(r"(?<=.)(Bytes|Seconds|Ms)$")
 
 
@@ -85,7 +87,8 @@ def format_inspection(inspection: Inspection) -> str:
 def format_report(report: Report, models: Sequence[PrismaModel] = (), *, plans: bool = False) -> str:
     """Return the fixes, the findings and the busiest statements. `plans` adds plans and whole queries."""
     is_partial = report.skipped and not report.findings
-    findings = report.findings if plans else _abridged(report.findings)
+    details = [replace(finding, sql=None) for finding in report.findings]  # The list of fixes has the statements.
+    findings = details if plans else _abridged(details)
     sections = [
         _format_fixes(report.findings, models),
         "No findings from the checks that ran." if is_partial else format_findings(findings),
@@ -104,19 +107,29 @@ def _format_fixes(findings: Sequence[Finding], models: Sequence[PrismaModel]) ->
     for finding in findings:
         if finding.sql:
             fixes.setdefault((finding.database, finding.sql), finding)
-    lines = ["Fixes. Read the finding of each below before you run it."] if fixes else []
+    lines = ["Fixes. Read the finding of each below before you apply it."] if fixes else []
+    generated = []  # the statements that Prisma writes
     for (database, sql), finding in fixes.items():
         place = f" in {database}" if database else ""
-        lines += ["", f"  -- {finding.severity.upper()}{place}: {finding.title}", f"  {sql}"]
-        if change := schema_change(sql, models):
-            lines.append(f"  -- With Prisma, {change}")
+        change = schema_change(sql, models)
+        lines += ["", f"  -- {finding.severity.upper()}{place}: {finding.title}", f"  {change or sql}"]
+        if change:
+            generated.append(sql)
+    if generated:
+        lines += ["", _GENERATE_MIGRATION]
+    if any(" CONCURRENTLY " in sql for sql in generated):
+        lines.append(_KEEP_WRITING)
     return "\n".join(map(printable, lines))
 
 
 def _abridged(findings: Sequence[Finding]) -> list[Finding]:
-    """Shorten the queries, and leave out the plans and the statements that the list of fixes has."""
+    """Shorten the queries, and leave out the plans."""
     queries = shorten_all([finding.query or "" for finding in findings])
-    return [replace(each, query=query, plan=None, sql=None) for each, query in zip(findings, queries, strict=True)]
+    parents = shorten_all([finding.parent_query or "" for finding in findings])
+    return [
+        replace(finding, query=query, parent_query=parent, plan=None)
+        for finding, query, parent in zip(findings, queries, parents, strict=True)
+    ]
 
 
 def format_findings(findings: Sequence[Finding]) -> str:
@@ -135,6 +148,7 @@ def _format_finding(finding: Finding) -> str:
         "database": finding.database,
         "evidence": "; ".join(evidence),
         "query": finding.query or (finding.query_id and f"ID {finding.query_id}"),
+        "parent": finding.parent_query,
         "plan": finding.plan,
         "fix": finding.fix,
         "sql": finding.sql,

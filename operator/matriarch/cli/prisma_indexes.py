@@ -1,10 +1,12 @@
 """Translate index advice into changes to a Prisma schema, since Prisma drops an index that its schema lacks.
 
-The translation starts from a finding's SQL, so it works for both engines.
+The translation starts from a finding's SQL, so it works for both engines. It replaces that SQL: Prisma generates the
+same statement, and a deploy fails if the user has already run it.
 """
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Sequence
 from contextlib import suppress
@@ -17,8 +19,10 @@ from matriarch.sql.tokens import NAME
 
 _NAME = rf"(?:{NAME}|\w+)"
 _RELATION = rf"(?:(?P<schema>{_NAME})\.)?(?P<name>{_NAME})"
-_CREATE = re.compile(rf"CREATE INDEX (?:{_NAME} )?ON {_RELATION} (?:USING (?P<method>\w+) )?\((?P<keys>.*)")
-_DROP = re.compile(rf"DROP INDEX (?:CONCURRENTLY )?{_RELATION};")
+_CREATE = re.compile(
+    rf"CREATE INDEX (?:CONCURRENTLY |(?P<index>{_NAME}) )?ON {_RELATION} (?:USING (?P<method>\w+) )?\((?P<keys>.*)"
+)
+_DROP = re.compile(rf"DROP INDEX (?:CONCURRENTLY )?(?:IF EXISTS )?{_RELATION};")
 _KEY = rf"({_NAME})(?: (DESC|(?:{_NAME}\.)?\w+_ops))?"
 _PLAIN_KEY_LIST = re.compile(rf"{_KEY}(?:, {_KEY})*\);")
 _OPTIONS = {"": "", "DESC": "(sort: Desc)", "jsonb_path_ops": "(ops: JsonbPathOps)"}
@@ -66,7 +70,7 @@ def parse_models(schema: str) -> list[PrismaModel]:
 
 
 def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
-    """Describe the change that matches `sql`. Return None unless it creates or drops an index of one of the models."""
+    """Describe the change to the schema that replaces `sql`. Return None if Prisma cannot generate the statement."""
     if (statement := _CREATE.search(sql) or _DROP.fullmatch(sql)) is None:
         return None
     schema = unquote(statement["schema"] or "")
@@ -75,24 +79,36 @@ def schema_change(sql: str, models: Sequence[PrismaModel]) -> str | None:
         if model.schema not in (None, schema):
             continue
         if statement.re is _DROP and name in model.indexes:
-            return f"remove from model {model.name}: {model.indexes[name]}"
-        if statement.re is _CREATE and name == model.table:
-            line = _index_line(model, statement["method"], statement["keys"])
-            return f"add to model {model.name}: {line}" if line else "add this statement to a migration by hand"
+            return f"Remove from model {model.name}: {model.indexes[name]}"
+        if statement.re is _CREATE and name == model.table and (line := _index_line(model, statement)):
+            change = f"Add to model {model.name}: {line}"
+            extension = sql[: statement.start()].strip()
+            return f"{change}, after a migration with {extension}" if extension else change
     return None
 
 
-def _index_line(model: PrismaModel, method: str | None, keys: str) -> str | None:
+def _index_line(model: PrismaModel, statement: re.Match[str]) -> str | None:
     """Return None for an expression, a predicate, an order of NULLs, or a column that the model lacks."""
-    if method not in _METHODS or not _PLAIN_KEY_LIST.fullmatch(keys):
+    if statement["method"] not in _METHODS or not _PLAIN_KEY_LIST.fullmatch(statement["keys"]):
         return None
+    columns = []
     fields = []
-    for column, qualified_option in re.findall(_KEY, keys):
+    for column, qualified_option in re.findall(_KEY, statement["keys"]):
         if (field := model.fields.get(unquote(column))) is None:
             return None
         option = qualified_option.rpartition(".")[2]
+        columns.append(unquote(column))
         fields.append(field + _OPTIONS.get(option, f'(ops: raw("{option}"))'))
-    return f"@@index([{', '.join(fields)}]{_METHODS[method]})"
+    default_name = _default_index_name(model.table, columns)
+    name = unquote(statement["index"]) if statement["index"] else _unused_name(default_name, model)
+    mapping = "" if name == default_name else f', map: "{name}"'
+    return f"@@index([{', '.join(fields)}]{_METHODS[statement['method']]}{mapping})"
+
+
+def _unused_name(default_name: str, model: PrismaModel) -> str:
+    """Prisma gives the same default name to indexes that differ only in their method or order."""
+    numbered = (f"{default_name[: _MAX_NAME_LENGTH - 2]}{number}" for number in itertools.count(2))
+    return next(name for name in itertools.chain([default_name], numbered) if name not in model.indexes)
 
 
 def _parse_model(name: str, body: str) -> PrismaModel:

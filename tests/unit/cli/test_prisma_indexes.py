@@ -20,27 +20,30 @@ model Note {
 }
 """
 CREATE = 'CREATE INDEX CONCURRENTLY ON "public"."notes"'
+TRIGRAMS = "CREATE EXTENSION IF NOT EXISTS pg_trgm;"
 
 
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
 @pytest.mark.parametrize(
     ("sql", "expected"),
     [
-        (f"{CREATE} (owner_id, id DESC);", "Note: @@index([ownerId, id(sort: Desc)])"),
+        (f"{CREATE} (id, owner_id DESC);", "Note: @@index([id, ownerId(sort: Desc)])"),
+        (f"{CREATE} (owner_id, id);", 'Note: @@index([ownerId, id], map: "notes_owner_id_id_idx2")'),
+        ('CREATE INDEX "notes_id_idx2" ON "notes" ("id");', 'Note: @@index([id], map: "notes_id_idx2")'),
         (f"{CREATE} USING gin (data jsonb_path_ops);", "Note: @@index([data(ops: JsonbPathOps)], type: Gin)"),
         (
-            f'CREATE EXTENSION IF NOT EXISTS pg_trgm; {CREATE} USING gin ("the link" "public".gin_trgm_ops);',
-            'Note: @@index([link(ops: raw("gin_trgm_ops"))], type: Gin)',
+            f'{TRIGRAMS} {CREATE} USING gin ("the link" "public".gin_trgm_ops);',
+            f'Note: @@index([link(ops: raw("gin_trgm_ops"))], type: Gin), after a migration with {TRIGRAMS}',
         ),
         ('CREATE INDEX ON "archive"."notes" (id);', "Archived: @@index([id])"),
         ('CREATE INDEX "notes_id_idx" ON "notes" ("id");', "Note: @@index([id])"),
         ('DROP INDEX CONCURRENTLY "public"."notes_owner_id_id_idx";', "Note: @@index([ownerId, id(sort: Desc)])"),
-        ('DROP INDEX CONCURRENTLY "public"."by_link";', 'Note: @@index([link], map: "by_link")'),
-        (f"{CREATE} (lower(id));", ""),
-        (f"{CREATE} (id) WHERE data IS NULL;", ""),
-        (f"{CREATE} (id DESC NULLS LAST);", ""),
-        (f"{CREATE} USING hnsw (data vector_l2_ops);", ""),
-        (f"{CREATE} (unknown);", ""),
+        ('DROP INDEX CONCURRENTLY IF EXISTS "public"."by_link";', 'Note: @@index([link], map: "by_link")'),
+        (f"{CREATE} (lower(id));", None),
+        (f"{CREATE} (id) WHERE data IS NULL;", None),
+        (f"{CREATE} (id DESC NULLS LAST);", None),
+        (f"{CREATE} USING hnsw (data vector_l2_ops);", None),
+        (f"{CREATE} (unknown);", None),
         ('CREATE INDEX ON "public"."Note" (id);', None),
         ("VACUUM;", None),
     ],

@@ -11,6 +11,7 @@ from matriarch.insights.postgresql.catalog import Index
 from matriarch.insights.postgresql.conditions import CONSTANT
 from matriarch.insights.postgresql.plans import Table
 from matriarch.insights.postgresql.statements import keywords
+from matriarch.insights.schema_changes import ADD_INDEX, DROP_INDEX
 from matriarch.reports.insights import Basis, Finding, Severity, Value
 
 UNUSED_SECONDS = 14 * DAY
@@ -19,13 +20,11 @@ WARNING_CALLS = 10
 MAX_COVER_RATIO = 2
 MAX_EXTRA_BYTES_PER_SCAN = 16384
 
-_HOW_TO_CREATE = {
-    "table": "Create the index outside a transaction, and add it to your migrations.",
-    "partitioned": "Create the index on the parent, so that later partitions get it, and add it to your migrations. "
-    "This blocks writes while it runs. To avoid that, first create the same index CONCURRENTLY on each partition; "
-    "the statement then only attaches them.",
-    "hypertable": "Create the index outside a transaction, and add it to your migrations. "
-    "It blocks writes to one chunk at a time.",
+_HOW_IT_IS_BUILT = {
+    "table": "Build it CONCURRENTLY, outside a transaction, so that writes continue.",
+    "partitioned": "It is on the parent, so that later partitions get it, and blocks writes while it is built. "
+    "To avoid that, first create the same index CONCURRENTLY on each partition; the statement then only attaches them.",
+    "hypertable": "It is built outside a transaction, and blocks writes to one chunk at a time.",
 }
 
 
@@ -77,8 +76,8 @@ def _missing_index(advice: Advice) -> Finding:
         fix = " ".join([f"Replace each {CONSTANT} with the query's own, which is not recorded: {sql}", *caveats])
         return Finding("unindexed-expression", severity, str(index), title, fix, evidence, **query, basis=basis)
     if advice.extension:
-        caveats.append("Run the statements one at a time.")
-    fix = " ".join([_HOW_TO_CREATE[advice.table_kind], *caveats])
+        caveats.append("Create the extension in an earlier migration.")
+    fix = " ".join([ADD_INDEX, _HOW_IT_IS_BUILT[advice.table_kind], *caveats])
     halves_time = saved_ms >= sum(gain.statement.day.total_ms for gain in gains) / 2
     severity = "warning" if halves_time and saved_ms >= WARNING_SAVED_MS and calls >= WARNING_CALLS else "info"
     return Finding("missing-index", severity, str(index), title, fix, evidence, sql, **query, basis=basis)
@@ -140,7 +139,7 @@ def duplicate_indexes(database: str, indexes: Sequence[Index], others: Sequence[
             database,
             index,
             f"The index {index.name} on {index.table} is covered by {cover.name}",
-            "Drop it, and remove it from your migrations. Queries will use the other index.",
+            f"Queries will use the other index. {DROP_INDEX}",
             {"coveredBy": cover.name, "coverBytes": cover.size_bytes, "scans": index.scans},
         )
         for index, cover in sorted(duplicates.items(), key=lambda pair: -pair[0].size_bytes)
@@ -185,7 +184,7 @@ def unused_indexes(
         idle_seconds = now - max(tracked_since, last_used)
         if idle_seconds >= UNUSED_SECONDS and index.scans in (0, current[0].indexes[key].scans):
             title = f"No instance has used the index {index.name} on {index.table} for {idle_seconds // DAY:.0f} days"
-            fix = "Drop it, unless a rare job such as a monthly report needs it, and remove it from your migrations."
+            fix = f"Check that no rare job, such as a monthly report, needs it. {DROP_INDEX}"
             evidence: dict[str, Value] = {"unusedSeconds": round(idle_seconds), "instances": len(current)}
             findings.append(_drop_finding("unused-index", database, index, title, fix, evidence))
     return findings
@@ -194,4 +193,6 @@ def unused_indexes(
 def _drop_finding(kind: str, database: str, index: Index, title: str, fix: str, evidence: dict[str, Value]) -> Finding:
     name = Table(index.table.schema, index.name)
     evidence = {"table": str(index.table), "sizeBytes": index.size_bytes, **evidence}
-    return Finding(kind, "info", str(name), title, fix, evidence, f"DROP INDEX CONCURRENTLY {name.sql};", database)
+    # An index that was created by hand is missing in the other databases on which the migration runs.
+    sql = f"DROP INDEX CONCURRENTLY IF EXISTS {name.sql};"
+    return Finding(kind, "info", str(name), title, fix, evidence, sql, database)
