@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import difflib
+import functools
 import os
 from collections.abc import Sequence
 from dataclasses import replace
@@ -158,7 +159,7 @@ def read_keys(project: Project, files: Sequence[Path], *, required: bool = True)
     setting = Project(project.root, env_files=()).lookup(ENVIRONMENT) if files else project.lookup(*KEY_NAMES)
     if setting is not None and setting.name == ENVIRONMENT:
         if (stored := backup.stored_key(setting.value)) != setting.value:
-            warn(f"{ENVIRONMENT} is not a 32-byte key, so it is used as a passphrase.")
+            _warn_of_passphrase()
         keys.append(backup.parse_key(stored))
     elif not files and (path := key_file(project)) and (required or os.access(path, os.R_OK)):
         keys.append(_read_key_file(project, path))
@@ -166,6 +167,11 @@ def read_keys(project: Project, files: Sequence[Path], *, required: bool = True)
         with contextlib.suppress(Refused):  # It opens the backups from before the user named a key.
             keys.append(Kek.read(project.home.path / KEY))
     return tuple({key.id: key for key in keys}.values())
+
+
+@functools.cache  # A command reads the keys for each store.
+def _warn_of_passphrase() -> None:
+    warn(f"{ENVIRONMENT} is not a 32-byte key, so it is used as a passphrase.")
 
 
 def _read_key_file(project: Project, path: Path) -> Kek:

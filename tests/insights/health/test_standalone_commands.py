@@ -43,6 +43,13 @@ async def test_healthy_codepal_on_postgresql_passes(database):
     assert results["migrations/files"] == results["replication/nodes"] == "pass"
 
 
+def test_the_doctor_warns_of_a_passphrase_once(codepal, tmp_path):
+    options = ("--url", f"file:{codepal}", "--store", tmp_path / "store")
+    key = {"BACKUP_ENCRYPTION_KEY": "several words that are no raw key at all"}
+    matriarch("backup", *options, **key)
+    assert matriarch("doctor", "backups", *options, **key).count("used as a passphrase") == 1
+
+
 def test_backups_and_migrations_of_sqlite(codepal, tmp_path):
     url = f"file:{codepal}"
     store = tmp_path / "store"
@@ -111,7 +118,8 @@ def test_queries_from_prismas_log_get_an_index(codepal, tmp_path):
     (tmp_path / "prisma/models/session.prisma").write_text('model Session {\n  user String @map("userId")\n}\n')
     command = ("insights", "--url", f"file:{codepal}", "--queries", log)
     text = matriarch(*command, expect=1, cwd=tmp_path)
-    assert text.index(first["sql"]) < text.index("@@index([user])") < text.index("[missing-index]")
+    assert text.index("@@index([user])") < text.index("[missing-index]")
+    assert first["sql"] not in text + matriarch(*command, "--plans", expect=1, cwd=tmp_path)  # Prisma generates it.
     assert "SCAN main.Session" not in text
     assert "SCAN main.Session" in matriarch(*command, "--plans", expect=1)
 
