@@ -11,6 +11,7 @@ import time
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 
+import msgspec
 import pytest
 from playwright.async_api import Browser, Route, expect
 
@@ -19,6 +20,7 @@ from matriarch.common.reasons import Reason
 from matriarch.controller.cluster import dependants
 from matriarch.controller.queue import Key
 from matriarch.kube.client import Object
+from matriarch.reports.insights import Report
 from matriarch.sql.lock_holders import describe_migration_lock
 from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import SYSTEM, World, backup_result, failed_result
@@ -385,6 +387,7 @@ async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: T
     await create_cluster_with_backup(world)
     await open_orders(tab, world, "backups")
     await tab.button("Restore good to a copy").click()
+    await expect(tab.dialog.locator(".notice.warning")).to_contain_text("cluster=orders")
     for name in (" ", "orders", MARKUP):
         await tab.dialog.get_by_label("Name of the copy").fill(name)
         await expect(tab.dialog.get_by_role("alert")).to_have_count(0)
@@ -410,6 +413,15 @@ async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: T
     await tab.dialog.get_by_role("link", name="again").click()
     await expect(tab.page.locator("h1")).to_have_text("again: overview")
     await expect(tab.dialog).to_have_count(0)
+
+
+async def test_findings_on_sqlite_ask_for_no_permission(world: World, tab: Tab) -> None:
+    await world.create("DatabaseCluster", "orders", sqlite_world.SPEC)
+    report = msgspec.to_builtins(Report(time.time(), "sqlite", 0).without_query_text())
+    await tab.page.route("**/api/database/insights?*", lambda route: route.fulfill(json=report))  # No monitor runs.
+    await open_orders(tab, world, "findings")
+    await expect(tab.card("Findings")).to_contain_text("No findings")
+    await expect(tab.page.locator("main")).not_to_contain_text("permission")
 
 
 async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:

@@ -14,6 +14,7 @@ import asyncpg
 import pytest
 from playwright.async_api import Browser, expect
 
+from matriarch.postgres.config.pgbouncer import _RESET
 from tests.dashboard.standalone import serve_dashboard
 from tests.dashboard.tab import MARKUP, open_tab
 from tests.insights.workload_server import Postgres
@@ -135,6 +136,46 @@ async def test_running_statements_tables_and_skipped_checks(
             await expect(tab.dialog.locator(".notice.good")).to_be_visible()
             with pytest.raises(asyncpg.QueryCanceledError):
                 await update
+
+
+async def test_ddl_is_hidden_a_loop_shows_its_parent_and_a_blocker_can_be_ended(
+    browser: Browser, postgres: Postgres, tmp_path: Path
+) -> None:
+    await postgres.execute("GRANT CREATE ON SCHEMA public TO app", "postgres", "postgres")
+    await postgres.reset_statements()
+    parent = "SELECT id FROM team ORDER BY id"
+    async with postgres.session("postgres") as client:
+        await client.execute("CREATE TABLE team (id int PRIMARY KEY); INSERT INTO team SELECT generate_series(1, 120)")
+        for (team,) in await client.fetch(parent):
+            await client.fetch("SELECT * FROM team WHERE id = $1", team)
+        await client.execute(_RESET)
+    url = f"postgresql://app@127.0.0.1:{postgres.port}/postgres?sslmode=disable"
+    with serve_dashboard(tmp_path, url, "--allow-cancel") as (link, _):
+        async with open_tab(browser, link) as tab, postgres.session("postgres") as client:
+            await tab.page.goto(link)
+            await tab.open("queries")
+            queries = tab.page.locator(".query-link")
+            await expect(queries).to_have_count(3)
+            await tab.audit("serve-queries-without-ddl")
+            await tab.page.get_by_role("link", name="With DDL").click()
+            await expect(queries).to_have_count(4)
+            await expect(queries.filter(has_text="CREATE TABLE")).to_have_count(1)
+
+            await tab.open("findings")
+            await expect(tab.page.locator("details[open] .code code").last).to_have_text(parent)
+            await tab.audit("serve-n-plus-one")
+
+            blocker = await postgres.connect("postgres")
+            await blocker.execute("BEGIN; LOCK team")
+            blocked = asyncio.create_task(client.fetch(parent))
+            await tab.open("activity")
+            await tab.page.get_by_role("row").filter(has_text="Blocks 1 session").get_by_role("button").click()
+            await tab.audit("serve-end-session")
+            assert not blocked.done()
+            await tab.button("End session").click()
+            await expect(tab.dialog.locator(".notice.good")).to_be_visible()
+            assert len(await asyncio.wait_for(blocked, 30)) == 120
+            assert blocker.is_closed()
 
 
 async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, tmp_path: Path) -> None:

@@ -223,9 +223,39 @@ async def test_a_loop_and_an_unbounded_query_are_named(pg: Postgres) -> None:
 
     (loop,) = findings_of(report, "n-plus-one")
     assert (loop.query, loop.severity, loop.evidence["callsPerParentCall"]) == (lookup, "warning", 40)
-    assert '"ownerId"' in next(stats.query for stats in report.queries if stats.id == loop.evidence["parentQueryId"])
+    (parent,) = (stats.query for stats in report.queries if stats.id == loop.evidence["parentQueryId"])
+    assert loop.parent_query == parent == 'SELECT "ownerId" FROM "Project" ORDER BY id LIMIT $1'
+    assert "SELECT" not in repr(report.without_query_text())
     (unbounded,) = findings_of(report, "unbounded-result")
     assert (unbounded.query, unbounded.evidence["rowsPerCall"]) == ('SELECT id FROM "Session"', 15000)
+
+
+async def test_ddl_takes_no_place_of_the_applications_statements(pg: Postgres) -> None:
+    await pg.execute(";".join(f"CREATE TABLE t{number} (id int PRIMARY KEY)" for number in range(60)))
+    await repeat(pg, 1, "SELECT 1 + $1", 1)
+    source = PostgresSource(pg.server())
+    listed = (await source.queries(HOUR)).queries
+    application = {"SELECT $2 + $1", "SELECT pg_stat_statements_reset()"}
+    assert {query.query for query in listed if not query.is_ddl} == application
+    assert sum(query.is_ddl for query in listed) == 50
+    assert {query.query for query in (await source.report()).queries} == application
+
+
+@pytest.mark.parametrize(("volume_mib", "is_reported"), [(2048, False), (900, True)])
+async def test_growing_wal_predicts_a_full_disk_only_if_its_configured_size_does_not_fit(
+    pg: Postgres, volume_mib: int, is_reported: bool
+) -> None:
+    clock = Clock()
+    used = 0
+    source = PostgresSource(pg.server(), None, lambda: ExtraMetrics(used, volume_mib << 20), clock=clock)
+    async with pg.session("postgres", "postgres") as admin:
+        sizes: list[int] = []
+        while len(set(sizes)) < 8:  # At first, the server may reuse the segments of other tests.
+            await admin.execute("SELECT pg_logical_emit_message(true, 'test', ''); SELECT pg_switch_wal()")
+            sizes.append(await admin.fetchval("SELECT sum(size)::bigint FROM pg_ls_waldir()"))
+            used = sizes[-1]
+            await clock.sample_after(240, source)
+    assert bool((await source.forecast()).findings) == is_reported
 
 
 async def test_counts_that_are_similar_by_chance_are_no_warning(pg: Postgres) -> None:
@@ -259,8 +289,9 @@ async def test_no_value_reaches_a_report_or_the_history(pg: Postgres, tmp_path: 
 
     slow = next(finding for finding in findings_of(report, "slow-query") if "staff" in finding.query)
     assert "name <> ?" in slow.plan
-    assert calls(report, "ALTER ROLE app PASSWORD $1") == 1
-    assert "hunter" not in str(asdict(report))
+    listed = await source.queries(HOUR)
+    assert "ALTER ROLE app PASSWORD $1" in [query.query for query in listed.queries]
+    assert "hunter" not in str(asdict(report)) + str(asdict(listed))
     assert "staff" not in str(asdict(report.without_query_text()))
     source.store.close()
     assert b"staff" in (tmp_path / "history.db").read_bytes()

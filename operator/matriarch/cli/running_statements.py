@@ -77,7 +77,11 @@ def cancel(target: AtUrl | InCluster, statement_id: str, *, yes: bool, as_json: 
     activity = target.read()
     statement = activity.cancellable(statement_id)
     console.note(_table([statement]))
-    terminal.confirm("Cancel this statement? Its client gets an error, and its transaction fails.", yes=yes)
+    if statement.state == "active":
+        question = "Cancel this statement? Its client gets an error, and its transaction fails."
+    else:
+        question = "End this session, which blocks others? Its transaction is rolled back, and its connection closed."
+    terminal.confirm(question, yes=yes)
     result = target.cancel(statement_id)
     out.show_report(result, console.printable(result.message), ok=result.ended, as_json=as_json)
 

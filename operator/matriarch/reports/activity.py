@@ -26,7 +26,7 @@ class RunningStatement(Document):
     pid: int
     instance: str = ""
     id: str | None = None
-    """The process and the statement's start time. The process's next statement has another ID."""
+    """The process, and when its statement started or it became idle. Its next statement has another ID."""
     database: str | None = None
     role: str | None = None
     application: str | None = None
@@ -44,7 +44,7 @@ class RunningStatement(Document):
     system: bool = False
     """Whether the session belongs to Matriarch, to replication or to PostgreSQL itself."""
     cancel_obstacle: str | None = None
-    """Why the statement cannot be cancelled, or None if it can."""
+    """Why the statement cannot be cancelled, or None if it can. Cancelling an idle blocker ends its session."""
     query: str | None = None
     """An idle session has its last statement here."""
     summary: str | None = None
@@ -79,7 +79,7 @@ class Activity(Document):
 
 
 class Cancellation(Document):
-    """PostgreSQL has sent the cancel signal to the statement."""
+    """PostgreSQL has sent the signal that cancels the statement, or that ends the idle blocker."""
 
     id: str
     instance: str
@@ -93,6 +93,8 @@ class ListedQuery(QueryStats):
     """The statistics of a statement, with a short text that differs from the others in its list."""
 
     summary: str | None = None
+    is_ddl: bool = False
+    """Whether it changes the schema or is maintenance, such as VACUUM. These are ranked apart from the others."""
 
 
 class QueryList(Document):

@@ -56,7 +56,6 @@ async def test_the_command_lists_a_blocking_chain_without_values(database):
         listed = json.loads(matriarch("activity", "--url", database.url, "-o", "json"))
         found = {statement["pid"]: statement for statement in listed["statements"]}
         text = matriarch("activity", "--url", database.url)
-        assert await refusal(database, found[idle]["id"]) == "NotCancellable"
     assert {pid: statement["blockedBy"] for pid, statement in found.items()} == {
         idle: [],
         migration: [idle],
@@ -66,6 +65,38 @@ async def test_the_command_lists_a_blocking_chain_without_values(database):
     assert found[migration]["ageSeconds"] > found[query]["ageSeconds"] > 1
     assert found[query]["id"] in text
     assert SECRET not in text + str(found)
+
+
+@pytest.mark.parametrize("hold", ["BEGIN; SELECT pg_advisory_xact_lock(7)", "SELECT pg_advisory_lock(7)"])
+async def test_an_idle_session_is_ended_only_while_it_blocks_another(database, hold):
+    async with running(database.url, hold) as (blocker, holding):
+        await holding
+        async with running(database.url, "SELECT pg_advisory_lock(7)") as (waiter, waiting):
+            blocked = await listed(database, waiter.get_server_pid(), "Lock:advisory")
+            shown = await listed(database, blocker.get_server_pid(), "Client:ClientRead")
+            await open_source(database.url).cancel(blocked.id)
+            await asyncio.gather(waiting, return_exceptions=True)
+            assert await refusal(database, shown.id) == "NotCancellable"
+
+        async with running(database.url, "SELECT pg_advisory_lock(7)") as (waiter, waiting):
+            await listed(database, waiter.get_server_pid(), "Lock:advisory")
+            assert json_output("activity", "--url", database.url, "--cancel", shown.id, "--yes")["ended"]
+            await asyncio.wait_for(waiting, 30)
+        with pytest.raises((asyncpg.InterfaceError, asyncpg.PostgresError)):
+            await blocker.execute("SELECT 1")
+
+
+async def test_a_late_request_to_cancel_a_statement_does_not_end_its_session(database):
+    async with running(database.url, "SELECT pg_advisory_lock(7)") as (first, holding):
+        await holding
+        async with running(database.url, "BEGIN; SELECT pg_advisory_lock(7)") as (second, waiting):
+            shown = await listed(database, second.get_server_pid(), "Lock:advisory")
+            await first.close()
+            await waiting
+            async with running(database.url, "SELECT pg_advisory_lock(7)") as (third, _):
+                await listed(database, third.get_server_pid(), "Lock:advisory")
+                assert await refusal(database, shown.id) == "StatementEnded"
+                assert await second.fetchval("SELECT 1") == 1
 
 
 async def test_cancelling_needs_confirmation_and_spares_the_next_statement(database):

@@ -12,7 +12,7 @@ from matriarch.insights.redact import redact_running
 from matriarch.insights.shorten import shorten_all
 from matriarch.reports.activity import Activity, RunningStatement, oldest_first
 from matriarch.reports.insights import SkippedCheck
-from matriarch.sql.running_sessions import CLIENT_SESSION, ID, OBSTACLE, OBSTACLES, OWN_SESSION
+from matriarch.sql.running_sessions import CLIENT_SESSION, ID, MAX_WAITERS, OBSTACLE, OBSTACLES, OWN_SESSION
 
 MAX_STATEMENTS = 200
 MAX_TEXT_BYTES = 4096
@@ -30,7 +30,7 @@ _SESSIONS = rf"""
         SELECT pid, pg_blocking_pids(pid) AS blocked_by, extract(epoch FROM clock_timestamp() - since) AS seconds
         FROM (SELECT coalesce(leader_pid, pid) AS pid, min(waitstart) AS since
               FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE NOT granted
-              GROUP BY coalesce(leader_pid, pid) ORDER BY since LIMIT 500) l),
+              GROUP BY coalesce(leader_pid, pid) ORDER BY since LIMIT {MAX_WAITERS}) l),
     blocking AS (SELECT unnest(blocked_by) FROM waiting)
     SELECT pid, {ID} AS id, datname AS database, usename AS role, application_name AS application, state,
            round(extract(epoch FROM clock_timestamp() - since)::numeric, 3)::float8 AS age_seconds,

@@ -82,6 +82,7 @@ def blocking_chains(sessions: Sequence[RunningStatement]) -> Iterator[Finding]:
                 "blockedPids": ", ".join(map(str, sorted(blocked)[:_MAX_LISTED])),
                 "chainDepth": depth,
                 "waitingSeconds": _rounded(longest.waiting_seconds),
+                "statementId": root.id,
             },
             sql=f"SELECT pg_terminate_backend({pid});" if pid else None,
             database=root.database or longest.database,
@@ -290,8 +291,9 @@ def sequence_exhaustion(database: str, sequences: Iterable[facts.SequenceUse]) -
             subject=sequence.name,
             title=f"The sequence {sequence.name} has used {share:.0%} of "
             + (f"the values that fit into {column}" if column_is_full else "its values"),
-            fix="Change the column, and the columns that refer to it, to bigint before inserts fail. This rewrites the "
-            f"table and blocks it meanwhile.{obstacle}"
+            fix="In a new migration, change the column and those that refer to it to bigint, before inserts fail. "
+            "Change them in your ORM's schema too, or its next migration reverts this. "
+            f"It rewrites the table and blocks it meanwhile.{obstacle}"
             if column_is_full
             else "Extend the sequence's range, or restart it in an unused range, before inserts fail.",
             evidence={

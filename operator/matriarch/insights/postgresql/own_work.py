@@ -34,6 +34,15 @@ _BACKUP = re.compile(
       | SELECT\ count\(\*\).*\ FROM\ ONLY\ " | SELECT\ (?:\S+\ AS\ i,\ )?last_value,\ is_called\ FROM\ """,
     re.VERBOSE,
 )
+_DDL = frozenset(
+    {"create", "alter", "drop", "comment", "grant", "revoke", "security", "reindex", "cluster", "vacuum", "analyze"}
+)
+_TEMPORARY = re.compile(r"create (?:local |global )?temp(?:orary)? ", re.IGNORECASE)
+
+
+def is_ddl(text: str) -> bool:
+    """Return whether a migration or maintenance, rather than the application, would send the statement."""
+    return command(text) in _DDL and not _TEMPORARY.match(text)
 
 
 def is_workload(text: str) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import product
 
 from matriarch.insights.history import Counters
@@ -132,17 +133,19 @@ def n_plus_one(statements: Sequence[Statement], foreign_keys: Sequence[ForeignKe
             place = ""
             if lookup.plan:
                 place = " in " + ", ".join(sorted(map(str, lookup.plan.tables())))
-            yield _finding(
+            parent_name = _describe(parent).removeprefix("A ")
+            finding = _finding(
                 "n-plus-one",
                 "warning" if certain else "info",
                 lookup,
-                f"A lookup{place} runs {length:,.0f} times per call of query {parent.id}",
+                f"A lookup{place} runs {length:,.0f} times per call of a {parent_name}",
                 "Fetch all rows of the loop at once, with a join or `= ANY (...)` (in Prisma, `include` or `in`).",
                 parentQueryId=parent.id,
                 parentCalls=parent.recent.calls,
                 parentRows=parent.recent.rows,
                 callsPerParentCall=round(length, 1),
             )
+            yield replace(finding, parent_query=parent.shown_text)
 
 
 def _describe(statement: Statement) -> str:

@@ -17,6 +17,7 @@ from matriarch.insights.postgresql.advice.results import Advice
 from matriarch.insights.postgresql.advice.run import advise
 from matriarch.insights.postgresql.catalog import Catalog, read_catalog, read_standbys
 from matriarch.insights.postgresql.health import health_findings
+from matriarch.insights.postgresql.own_work import is_ddl
 from matriarch.insights.postgresql.planner import Failure, Planner, open_planner
 from matriarch.insights.postgresql.plans import Plan
 from matriarch.insights.postgresql.query_findings import SLOW_MS, query_findings
@@ -208,7 +209,9 @@ def _limit_findings(findings: Sequence[Finding], notes: list[str]) -> list[Findi
     return shown
 
 
-def query_stats(workload: Workload) -> tuple[QueryStats, ...]:
+def query_stats(workload: Workload, *, ddl: bool = False) -> tuple[QueryStats, ...]:
+    """Rank either the application's statements or the DDL, of which one deploy would fill the list."""
+    statements = [statement for statement in workload.statements if is_ddl(statement.text) == ddl]
     return tuple(
         QueryStats(
             statement.id,
@@ -221,7 +224,7 @@ def query_stats(workload: Workload) -> tuple[QueryStats, ...]:
             round(statement.previous.mean_ms, 3) if statement.previous else None,
             statement.shown_text,
         )
-        for statement in workload.statements[:MAX_QUERIES]
+        for statement in statements[:MAX_QUERIES]
         if statement.recent.calls
     )
 
@@ -230,9 +233,13 @@ async def list_queries(server: Server, store: HistoryStore, now: float, seconds:
     """List the most expensive statements of a period. Unlike a report, this plans nothing."""
     async with transaction(server.connect, server.statistics_database) as connection:
         workload = await read_workload(connection, server, store, now, seconds)
-    stats = query_stats(workload)
+    ddl = query_stats(workload, ddl=True)
+    stats = sorted([*query_stats(workload), *ddl], key=lambda query: -query.total_ms)
     whole_texts = {(statement.database, statement.id): statement.text for statement in workload.statements}
     summaries = shorten_all([whole_texts[query.database, query.id] for query in stats])
-    queries = (ListedQuery(**asdict(query), summary=text or None) for query, text in zip(stats, summaries, strict=True))
+    queries = [
+        ListedQuery(**asdict(query), summary=summary or None, is_ddl=query in ddl)
+        for query, summary in zip(stats, summaries, strict=True)
+    ]
     notes = (*workload.notes, *(check.note for check in workload.skipped if check.area == "queries"))
     return QueryList(now, workload.window_seconds, tuple(queries), notes)

@@ -18,13 +18,13 @@ def insights(
     target: TargetOptions,
     queries: Annotated[
         Path | None,
-        typer.Option(metavar="FILE", help="SQLite only: statements or Prisma's query log, to plan but never run."),
+        typer.Option(metavar="FILE", help="SQLite only: statements or Prisma's query log, to measure on a copy."),
     ] = None,
     plans: Annotated[bool, typer.Option("--plans", help="Also show each finding's plan and whole query.")] = False,
 ) -> None:
     """Show what needs attention in a database, with evidence and fixes, and the statements that take the most time.
 
-    The fixes come first, with their `@@index` lines in a Prisma project.
+    The fixes come first. In a Prisma project, an index is shown as the `@@index` line to add or remove.
     Exits with 1 if there is a warning or a critical finding.
     """
     from matriarch.cli import insights_output as out
@@ -120,7 +120,8 @@ def activity(
     """List the running statements, or cancel one.
 
     Shows the age, wait event and blockers of each, on all instances and without literal values. An ID stands for one
-    execution, so --cancel leaves a later statement of the same process alone.
+    execution, so --cancel leaves a later statement of the same process alone. An idle session that blocks others
+    has no statement to cancel, so --cancel ends the session.
     """
     from matriarch.cli import running_statements as running
 

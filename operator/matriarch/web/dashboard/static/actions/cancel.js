@@ -1,4 +1,5 @@
-// Cancel one running statement. The dialog keeps the statement's ID, even if its process starts another one.
+// Cancel one running statement, or end an idle session that blocks others. The dialog keeps the statement's ID, even if
+// its process starts another one.
 
 import * as api from "../api.js";
 import { facts } from "../components/basics.js";
@@ -19,12 +20,7 @@ export const cancelStatement = {
   form: ({ statement }) => ({
     confirm: "Cancel statement",
     fields: [
-      statement.summary && h("div.code", h("pre", h("code", highlightSql(statement.summary)))),
-      facts([
-        ["Process", statement.pid],
-        ["Instance", statement.instance],
-        ["Role", statement.role],
-      ]),
+      ...describe(statement),
       h("p", "Its client gets an error, and its transaction fails. The connection stays open."),
     ],
   }),
@@ -35,3 +31,28 @@ export const cancelStatement = {
   },
   success: ({ message }) => message,
 };
+
+export const endSession = {
+  ...cancelStatement,
+  label: "End a blocking session",
+  shortLabel: "End session",
+  dismissLabel: "Keep it open",
+  form: ({ statement }) => ({
+    confirm: "End session",
+    fields: [
+      ...describe(statement),
+      h("p", "It is idle, and holds a lock that others need. Its transaction is rolled back, and its connection closed."),
+    ],
+  }),
+};
+
+function describe({ summary, pid, instance, role }) {
+  return [
+    summary && h("div.code", h("pre", h("code", highlightSql(summary)))),
+    facts([
+      ["Process", pid],
+      ["Instance", instance],
+      ["Role", role],
+    ]),
+  ];
+}

@@ -1,6 +1,7 @@
 // Restore a backup, or a point in time, into a new cluster. The dashboard never replaces a cluster's data.
 
 import * as api from "../api.js";
+import { notice } from "../components/basics.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
 import { clusterLink } from "../core/router.js";
@@ -48,6 +49,7 @@ export const restoreToCopy = {
         h("label.field", "Restore from", h("select", { name: "source" }, sources)),
         values.source === POINT_IN_TIME && windows.length > 0 && timeField(windows),
         h("label.field", "Name of the copy", h("input", target)),
+        session.mode !== "local" && secondClusterNotice(cluster),
       ],
     };
   },
@@ -73,6 +75,12 @@ export const restoreToCopy = {
       ? message
       : ["The copy ", h("a", { href: clusterLink({ namespace, name }) }, name), " is ready."],
 };
+
+// A REST call may omit the cluster only while its namespace has just one.
+function secondClusterNotice({ namespace, name }) {
+  const text = `With a second cluster in ${namespace}, REST calls without cluster=${name} fail, including health checks.`;
+  return api.fleet(namespace).data?.clusters.length === 1 && notice("warning", "Name the cluster in your calls.", text);
+}
 
 // The time is in UTC, because a local time is ambiguous when the clocks go back.
 function timeField(windows) {

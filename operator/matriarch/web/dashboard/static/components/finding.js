@@ -64,7 +64,7 @@ export function findingSummary(cluster, finding) {
 }
 
 /** `extra` is shown below the query. */
-export function findingDetails({ fix, sql, evidence: all, query, plan, basis }, extra) {
+export function findingDetails({ fix, sql, evidence: all, query, parentQuery, plan, basis }, extra) {
   const evidence = Object.fromEntries(Object.entries(all).filter(([key]) => !basis || key !== "verified"));
   const caveat = basis && notice(basis === "unchecked" ? "warning" : "info", `${format.words(basis)}.`, BASES[basis]);
   const { costBefore, costAfter, ...others } = evidence;
@@ -77,6 +77,7 @@ export function findingDetails({ fix, sql, evidence: all, query, plan, basis }, 
     measurements.length > 0 && part("Evidence", compared && costComparison(costBefore, costAfter), facts(measurements)),
     (query || extra) && part("Query", query && sqlBlock("query", query), extra),
     plan && part("Plan", codeBlock("plan", plan)),
+    parentQuery && part("Runs for each row of", sqlBlock("parent query", parentQuery)),
   ];
 }
 
@@ -93,7 +94,8 @@ export function part(title, ...content) {
   return h("div.stack.part", { key: title }, h("h3", title), content);
 }
 
-export function queryTextNotice({ hasQueryText }, cluster) {
+export function queryTextNotice({ hasQueryText, engine }, cluster) {
+  if (engine === "sqlite") return null; // It records no statements, and has no such Secret.
   const grant = `To see queries and their plans, you need the permission to get the Secret ${cluster.name}-insights.`;
   return hasQueryText === false && notice("info", "Query text is hidden.", grant);
 }

@@ -1,6 +1,6 @@
 // The statements that are running now, oldest first. Each expands to its text and its session.
 
-import { cancelStatement } from "../actions/cancel.js";
+import { cancelStatement, endSession } from "../actions/cancel.js";
 import { actionButton } from "../actions/dialog.js";
 import * as api from "../api.js";
 import { badge, card, facts, filterField, matchesFilter, table } from "../components/basics.js";
@@ -31,14 +31,18 @@ function statementList({ statements, skipped }, context) {
     matchesFilter(params.filter, s.query, s.pid, s.instance, s.role, s.database, s.application),
   );
   const isOpen = (s) => keyOf(s) === params.open;
-  const cancelButton = (statement) =>
-    !statement.cancelObstacle &&
-    actionButton(cancelStatement, { ...context, statement }, `Cancel the statement of process ${statement.pid}`);
+  const cancelButton = (statement) => {
+    if (statement.cancelObstacle) return null;
+    const [action, label] =
+      statement.state === "active" ? [cancelStatement, "Cancel the statement"] : [endSession, "End the session"];
+    return actionButton(action, { ...context, statement }, `${label} of process ${statement.pid}`);
+  };
+  const state = (s) => [stateBadge(s), blockerBadge(s, statements), h("p.muted", s.waitEvent)];
   const columns = [
     { title: "Statement", class: "wide", cell: (s) => queryLink(keyOf(s), summary(s), "Text hidden", isOpen(s)) },
     { title: "Process", class: "nowrap", cell: (s) => [h("p", s.pid), h("p.muted", s.instance)] },
     { title: "Age", class: "numeric", cell: (s) => format.seconds(s.ageSeconds) },
-    { title: "State and wait event", class: "nowrap", cell: (s) => [stateBadge(s), h("p.muted", s.waitEvent)] },
+    { title: "State and wait event", class: "nowrap", cell: state },
     { title: "Blocked by", class: "numeric", cell: (s) => blockers(s, SHOWN_BLOCKERS) ?? format.UNKNOWN },
     { title: h("span.visually-hidden", "Action"), cell: cancelButton },
   ];
@@ -60,6 +64,11 @@ function stateBadge({ state, blockedBy, system }) {
   if (blockedBy.length) return badge("critical", "Blocked");
   if (system || !state) return badge("neutral", system ? "System" : "Hidden");
   return badge(state === "active" ? "info" : "warning", format.words(state));
+}
+
+function blockerBadge({ instance, pid }, statements) {
+  const { length } = statements.filter((s) => s.instance === instance && s.blockedBy.includes(pid));
+  return length > 0 && h("p", badge("critical", `Blocks ${format.plural(length, "session")}`));
 }
 
 function blockers({ blockedBy }, limit = Infinity) {

@@ -18,6 +18,7 @@ const ORDERS = new Map([
   ["rowsPerCall", "Rows"],
 ]);
 
+const showsDdl = (params) => params.ddl === "shown";
 const summary = (q) => q.summary ?? q.query?.slice(0, 160);
 
 export function queriesPage({ cluster, params, overview }) {
@@ -29,7 +30,7 @@ export function queriesPage({ cluster, params, overview }) {
   const findings = report.data?.findings ?? [];
   const range = selectedRangeName(params);
   return [
-    h("div.row", rangeSelector(params)),
+    h("div.row", rangeSelector(params), ddlSelector(params)),
     withData(api.queries(cluster, range), "queries", (list) =>
       list.queries.length
         ? [queryTextNotice(list, cluster), queryList(list, findings, params), notesCard(list.notes)]
@@ -41,6 +42,7 @@ export function queriesPage({ cluster, params, overview }) {
 function queryList({ queries, windowSeconds }, findings, params) {
   const order = ORDERS.has(params.sort) ? params.sort : "totalMs";
   const rows = queries
+    .filter((q) => showsDdl(params) || !q.isDdl || q.id === params.open)
     .filter((q) => matchesFilter(params.filter, q.query, q.summary, q.id, q.database))
     .sort((a, b) => b[order] - a[order]);
   const findingsOf = (q) =>
@@ -64,8 +66,15 @@ function queryList({ queries, windowSeconds }, findings, params) {
     ],
     rows.length
       ? table({ label: "Queries", columns, rows, key: (q) => `${q.database}/${q.id}`, detail })
-      : emptyState("queries", "No query matches the filter"),
+      : emptyState("queries", params.filter ? "No query matches the filter" : "Only DDL was recorded in this range"),
   );
+}
+
+function ddlSelector(params) {
+  return segmented("Statements", [
+    { label: "Without DDL", href: linkWith({ ddl: null }), current: !showsDdl(params) },
+    { label: "With DDL", href: linkWith({ ddl: "shown" }), current: showsDdl(params) },
+  ]);
 }
 
 function kindBadge(finding) {
