@@ -89,7 +89,8 @@ class Tab:
             await self.page.emulate_media(color_scheme=scheme)
             await self.page.set_viewport_size({"width": width, "height": height})
             await self.screenshot(f"{name}-{scheme}")
-            assert await self.page.evaluate(_RUN_AXE) == [], f"{name}, {scheme}"
+            violations = await self.page.evaluate(_RUN_AXE)
+            assert violations == [], f"{name}, {scheme}: {violations}"
             assert await self.page.evaluate("document.documentElement.scrollWidth") <= width, f"{name}, {scheme}"
         assert await self.page.locator(".table-scroll").evaluate_all(_OVERFLOWING) == [], name
         await expect(self.page.locator("main")).not_to_contain_text("`")

@@ -10,7 +10,6 @@ import contextlib
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple
 
 import apsw
 
@@ -29,7 +28,8 @@ _WITHOUT_PLAN = frozenset(
 _QUOTED_TEXT = re.compile(r"""["'].*["']""", re.DOTALL)
 
 
-class Rejection(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Rejection:
     """An index that the planner would use, but that the measurement does not support."""
 
     index: Candidate

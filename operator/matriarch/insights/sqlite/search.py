@@ -52,7 +52,7 @@ class _Trial(NamedTuple):
     rating: tuple[float, ...]
     width: int
     column_ranks: tuple[int, ...]
-    index: Candidate
+    candidate: Candidate
     cost: Cost
 
 
@@ -91,9 +91,9 @@ def propose(copy: apsw.Connection, statement: str, columns: Mapping[str, Sequenc
                 best = min(trials)
                 if not best.cost.is_less_work_than(cost):
                     break
-                indexes.append(best.index)
+                indexes.append(best.candidate)
                 proposals.append(tuple(indexes))
-                stack.enter_context(_temporary_index(copy, f"{_CANDIDATE}_{len(indexes)}", best.index))
+                stack.enter_context(_temporary_index(copy, f"{_CANDIDATE}_{len(indexes)}", best.candidate))
     return sorted(dict.fromkeys(proposals), key=len)
 
 
@@ -132,7 +132,7 @@ def _best_index(
     after_equalities = extensions(equalities[: _MAX_INDEX_COLUMNS - 1])
     best = min([no_index, *map(trial, itertools.chain(singles, after_equalities, *map(extensions, singles)))])
     while 2 <= best.width < _MAX_INDEX_COLUMNS:
-        longer = min([best, *map(trial, extensions(best.index.columns))])
+        longer = min([best, *map(trial, extensions(best.candidate.columns))])
         if longer == best:
             break
         best = longer

@@ -34,7 +34,7 @@ function statementList({ statements, skipped }, context) {
   const cancelButton = (statement) => {
     if (statement.cancelObstacle) return null;
     const [action, label] =
-      statement.state === "active" ? [cancelStatement, "Cancel the statement"] : [endSession, "End the session"];
+      statement.state === "active" ? [cancelStatement, "Cancel the statement"] : [endSession, "End session"];
     return actionButton(action, { ...context, statement }, `${label} of process ${statement.pid}`);
   };
   const state = (s) => [stateBadge(s), blockerBadge(s, statements), h("p.muted", s.waitEvent)];
