@@ -62,4 +62,5 @@ def repeatable_message(kind: str, name: str, reason: str, message: str) -> str:
     """Return a resource's message if it may be repeated in another resource, and otherwise where to read it."""
     if reason in PUBLIC_REASONS:
         return message
-    return f"The reason is {reason}; `kubectl describe {kind.lower()} {name}` shows the details."
+    resource = "mdb" if kind == "Database" else kind.lower()  # `database` is the category of all our kinds.
+    return f"The reason is {reason}; `kubectl describe {resource} {name}` shows the details."

@@ -30,11 +30,25 @@ async def present_store(kube: Kube, backup: Object, cluster: Object | None) -> M
 async def check_store(kube: Kube, backup: Object, store: Manifest) -> Verdict | None:
     namespace = backup["metadata"]["namespace"]
     name = store["name"]
-    needs = []
     if "local" in store:
         claim = store["local"].get("claimName") or f"{backup['spec']['cluster']}-store-{name}"
         if await kube.get("PersistentVolumeClaim", namespace, claim) is None:
-            needs.append(JobDependency(kind="PersistentVolumeClaim", name=claim, holds=f"the backups of store {name}"))
+            need = JobDependency(kind="PersistentVolumeClaim", name=claim, holds=f"the backups of store {name}")
+            return check_dependencies([need])
+    return await _check_credentials(kube, namespace, store)
+
+
+async def check_source_store(kube: Kube, namespace: str, source: Manifest) -> Verdict | None:
+    """Check the Secrets that a Restore's `source.store` names. Only the store shows whether the key fits."""
+    if missing := await _check_credentials(kube, namespace, {**source, "name": "source"}):
+        return missing
+    key = await _read_key(kube, namespace, source["keySecret"]) if "keySecret" in source else None
+    return key if isinstance(key, Verdict) else None
+
+
+async def _check_credentials(kube: Kube, namespace: str, store: Manifest) -> Verdict | None:
+    name = store["name"]
+    needs = []
     for entry in entries_to_read(store):
         found = _filled_keys(await kube.get("Secret", namespace, entry.secret))
         if found is None or found.isdisjoint(entry.spellings):
@@ -47,19 +61,23 @@ async def check_key(kube: Kube, backup: Object, cluster: Object | None) -> Verdi
     reference = backup["status"].get("keySecret")
     if reference is None:
         return None
+    key = await _read_key(kube, backup["metadata"]["namespace"], reference)
+    return key if isinstance(key, Verdict) else _compare_key(key, reference["name"], backup, cluster)
+
+
+async def _read_key(kube: Kube, namespace: str, reference: Manifest) -> Kek | Verdict:
     name = reference["name"]
     entry = reference.get("key", "key")
-    secret = await kube.get("Secret", backup["metadata"]["namespace"], name)
+    secret = await kube.get("Secret", namespace, name)
     found = _filled_keys(secret)
     need = JobDependency(kind="Secret", name=name, holds="the backup encryption key", keys=(entry,), found=found)
     if missing := check_dependencies([need]):
         return missing
     assert secret is not None
     try:
-        key = Kek.parse(base64.b64decode(secret["data"][entry]), origin=f"Key {entry} of Secret {name}")
+        return Kek.parse(base64.b64decode(secret["data"][entry]), origin=f"Key {entry} of Secret {name}")
     except Refused as error:
         return Verdict.stalled("InvalidSecret", str(error))
-    return _compare_key(key, name, backup, cluster)
 
 
 def _compare_key(key: Kek, secret: str, backup: Object, cluster: Object | None) -> Verdict | None:

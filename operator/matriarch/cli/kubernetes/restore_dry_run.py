@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from matriarch.cli.kubernetes.backup_access import check_key, check_store, present_store, stores_of
+from matriarch.cli.kubernetes.backup_access import check_key, check_source_store, check_store, present_store, stores_of
 from matriarch.common.console import note, printable
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
@@ -80,8 +80,11 @@ async def check_restore(kube: Kube, restore: Object) -> None:
     spec = restore["spec"]
     with _if_permitted("whether Kubernetes accepts the Restore"):
         await kube.create(restore, dry_run=True, strict=True)
+    if "store" in spec["source"]:
+        with _if_permitted("the store's credentials and the key"):
+            _refuse(await check_source_store(kube, namespace, spec["source"]["store"]))
     if "backup" not in spec["source"]:
-        note("warning: cannot check more than the Restore's form, because the base backup has no Backup resource")
+        note("warning: cannot check the backup itself, because it has no Backup resource")
         return
     request = _Request(
         namespace=namespace,
