@@ -15,6 +15,7 @@ from matriarch.controller.metrics.cluster import cluster_gauges
 from matriarch.controller.queue import Key
 from matriarch.controller.role.reconcile import ROLES_OF_CLUSTER, reconcile_cluster_roles
 from matriarch.controller.security import audit_cluster
+from matriarch.decide.cluster.dependants import stalled_role
 from matriarch.decide.database.plan import missing_table, stalled
 from matriarch.decide.database.report import Outcome
 from tests.apiserver.backup_world import status_and_reason
@@ -97,6 +98,14 @@ async def test_a_stalled_database_and_a_stalled_role_are_reported(cluster_world)
     await report(world.env, await world.get("Database", "shop"), Outcome(complete=True))
     await run_queued(world)
     assert await world.condition("DatabasesApplied") is None
+
+
+def test_a_role_that_waits_for_its_password_is_a_fault():
+    ready = {"type": "Ready", "status": "False", "reason": "PasswordMissing", "message": "Waiting for Secret billing."}
+    role = {"metadata": {"name": "billing"}, "status": {"conditions": [ready]}}
+    assert stalled_role(role).reason == "PasswordMissing"
+    ready["reason"] = "ClusterUnavailable"
+    assert stalled_role(role) is None
 
 
 async def test_a_failed_task_is_reported_and_a_finding_only_warns(cluster_world):

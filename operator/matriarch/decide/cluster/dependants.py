@@ -69,6 +69,9 @@ def stalled_database(database: Object) -> Condition | None:
 
 
 def stalled_role(role: Object) -> Condition | None:
+    """A missing Secret counts too, because a mistyped name never passes by itself."""
+    if (ready := condition_of(role, "Ready")).get("reason") == "PasswordMissing":
+        return _repeat(ConditionType.ROLES_APPLIED, "DatabaseRole", role, ready)
     condition = condition_of(role, "Stalled")
     if condition.get("status") != "True":
         return None
