@@ -10,6 +10,7 @@ from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, cluster_manifest, one_shot, resource, s3_store
 from dev.clusters.cluster import KubeCluster
 from tests.e2e.bootstrap.lost_namespace import TIMEOUT, core_object, lose_namespace, new_key
+from tests.e2e.inside import event_messages, wait_archived
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.beside]
 
@@ -28,18 +29,23 @@ def capacity(cluster: Cluster) -> str:
     return claim["status"]["capacity"]["storage"]
 
 
-def test_a_grown_cluster_is_copied_and_rebuilt(kube_cluster: KubeCluster, kubectl: Kubectl, namespace: str) -> None:
+def manifests_of(kube_cluster: KubeCluster, spec: dict) -> list[dict]:
     server = kube_cluster.s3()
     server.make_bucket(BUCKET)
     store = s3_store("offsite", BUCKET, server.endpoint, "s3", uuid.uuid4().hex[:8])
     access = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
+    backup = {"stores": [store], "encryption": {"keySecret": {"name": "key"}}}
+    credentials = core_object("Secret", "s3", stringData=access)
+    return [new_key(), credentials, cluster_manifest("shop", backup=backup, **spec)]
+
+
+def test_a_grown_cluster_is_copied_and_rebuilt(kube_cluster: KubeCluster, kubectl: Kubectl, namespace: str) -> None:
     spec = {
         "instances": 2,
         "storage": {"size": "400Mi"},
         "autoscaling": {"storage": {"maxSize": "3Gi", "thresholdPercent": 15}, "replicas": {"maxInstances": 3}},
-        "backup": {"stores": [store], "encryption": {"keySecret": {"name": "key"}}},
     }
-    manifests = [new_key(), core_object("Secret", "s3", stringData=access), cluster_manifest("shop", **spec)]
+    manifests = manifests_of(kube_cluster, spec)
     kubectl.apply(*manifests, namespace=namespace)
     shop = Cluster(kubectl, namespace, "shop")
     shop.wait_ready(timeout=TIMEOUT)
@@ -69,3 +75,33 @@ def test_a_grown_cluster_is_copied_and_rebuilt(kube_cluster: KubeCluster, kubect
     fill(shop)
     assert shop.database().value("SELECT count(*) FROM blob") == (FILLS + 1) * ROWS_PER_FILL
     assert shop.get()["spec"]["storage"]["size"] == "400Mi"
+
+
+def test_a_rebuild_outgrows_its_base_backup(kube_cluster: KubeCluster, kubectl: Kubectl, namespace: str) -> None:
+    spec = {
+        "instances": 1,
+        "storage": {"size": "500Mi"},
+        "autoscaling": {"storage": {"maxSize": "3Gi", "thresholdPercent": 15}},
+    }
+    manifests = manifests_of(kube_cluster, spec)
+    kubectl.apply(*manifests, namespace=namespace)
+    shop = Cluster(kubectl, namespace, "shop")
+    shop.wait_ready(timeout=TIMEOUT)
+    shop.database().execute("CREATE TABLE blob (b text STORAGE PLAIN)")
+    one_shot(
+        kubectl, resource("Backup", "small", {"cluster": "shop", "method": "physical"}), namespace, timeout=TIMEOUT
+    )
+    fill(shop)
+    wait("a larger volume", lambda: capacity(shop) != "500Mi", timeout=TIMEOUT, show=shop.describe)
+    for _ in range(FILLS):
+        fill(shop)
+    wait_archived(shop)
+
+    lose_namespace(shop)
+    kubectl.apply(*manifests, namespace=namespace)
+    shop.wait_ready(timeout=2 * TIMEOUT)
+
+    assert any("restored again" in message for message in event_messages(shop, "Restoring"))
+    assert shop.database().value("SELECT count(*) FROM blob") == (FILLS + 1) * ROWS_PER_FILL
+    fill(shop)
+    one_shot(kubectl, resource("Backup", "next", {"cluster": "shop", "method": "physical"}), namespace, timeout=TIMEOUT)

@@ -18,6 +18,7 @@ from datetime import timedelta
 
 from matriarch.api.cluster.bootstrap import BootstrapStatus, ClusterBootstrap
 from matriarch.api.restore import CheckedBackup, Restore
+from matriarch.common.units import quantity
 from matriarch.controller.backup.base_backup import backup_manifest
 from matriarch.controller.backup.context import (
     OF_CLUSTER,
@@ -28,7 +29,7 @@ from matriarch.controller.backup.context import (
     is_finished,
 )
 from matriarch.controller.backup.store import restore_source
-from matriarch.controller.bootstrap import search
+from matriarch.controller.bootstrap import larger_volume, search
 from matriarch.controller.bootstrap.initial_restore import follow_restore, note_creating_restore
 from matriarch.controller.bootstrap.state import BOOTSTRAP_OF, BootstrapPhase, child_name, is_requested
 from matriarch.controller.bootstrap.status import forget_search, refresh_conditions, write_status
@@ -40,7 +41,7 @@ from matriarch.decide.backup.record import (
 )
 from matriarch.decide.cluster.actions import Apply, CreateLease, Plan
 from matriarch.decide.cluster.facts import Ref
-from matriarch.decide.cluster.volume_size import initial_size_note, largest_bytes, restored_volume_size
+from matriarch.decide.cluster.volume_size import initial_size_note, largest_bytes, reached_size, restored_volume_size
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
 from matriarch.decide.objects import child_metadata
 from matriarch.decide.restore.facts import RestoreStep
@@ -66,6 +67,8 @@ async def advance_bootstrap(view: ClusterView, plan: Plan, env: Env) -> Plan:
     if status is not None and status.phase != BootstrapPhase.SEARCHING:
         await refresh_conditions(env, view.resource, status)
         return plan
+    if status is not None and larger_volume.has_leftovers(view, status):
+        return _hold(view, plan, await larger_volume.delete_leftovers(view, status, env))
     if (interrupted := _interrupted(view)) is not None:
         return _hold(view, plan, interrupted)
     is_new = any(isinstance(action, CreateLease) for action in plan.actions)
@@ -187,6 +190,7 @@ async def _await_check(view: ClusterView, restore: Restore, status: BootstrapSta
         checked = restore.status.checked or CheckedBackup()
         spec = view.resource["spec"]
         size = restored_volume_size(spec, None, checked.size_bytes or 0, physical=status.method == "physical")
+        size = max(size, reached_size(view.resource), key=quantity)  # An earlier attempt may have needed more.
         notes = {PRELOADED_FOR: checked.preloaded_for or PRELOADED_FOR_UNKNOWN, **initial_size_note(spec, size)}
         await env.kube.patch("DatabaseCluster", namespace, view.blueprint.name, {"metadata": {"annotations": notes}})
         await search.run_jobs(env, await gather(namespace, view.blueprint.name, env), "record")
@@ -200,7 +204,8 @@ async def _await_restore(view: ClusterView, plan: Plan, env: Env) -> Plan:
     is_filled = lease is not None and not lease.held
     verdict = await follow_restore(view.resource, view.blueprint.cluster, env, volume_filled=is_filled)
     if verdict.readiness is Readiness.STALLED:
-        return replace(plan, verdict=verdict)
+        again = await larger_volume.begin(view, await _read_restore(view, env), env)
+        return replace(plan, verdict=verdict) if again is None else _hold(view, plan, again)
     return _not_ready(plan, verdict.reason, verdict.message)
 
 

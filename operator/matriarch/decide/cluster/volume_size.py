@@ -57,6 +57,13 @@ def restored_volume_size(spec: Manifest, source: Manifest | None, backup_bytes: 
     return max(size, size_text(grown) or size, key=quantity)
 
 
+def doubled_size(cluster: Manifest) -> str | None:
+    """Return the size for another restore after the volume has filled, or None if the spec allows no larger one."""
+    present = int(quantity(reached_size(cluster)))
+    doubled = min(2 * present, largest_bytes(cluster["spec"]))
+    return size_text(doubled) if doubled > present else None
+
+
 def initial_size_note(spec: Manifest, size: str) -> dict[str, str]:
     """Return the annotations with which a cluster that has no volumes yet gets them at `size`, if its spec allows."""
     must_grow = quantity(str(size)) > quantity(str(spec["storage"]["size"]))
