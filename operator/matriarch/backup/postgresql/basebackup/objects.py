@@ -90,15 +90,8 @@ class ObjectWriter:
 
     def write(self, frame: bytes | memoryview) -> None:
         """Compress and store one frame of at most FRAME_BYTES bytes."""
-        self.write_compressed(self._compressor.compress(frame), len(frame))
-
-    def compress(self, frame: memoryview) -> bytes:
-        """Compress a frame for later. The result is copied, because zstandard's keeps the memory of a whole frame."""
-        return bytes(memoryview(self._compressor.compress(frame)))
-
-    def write_compressed(self, packed: bytes, size: int) -> None:
-        """Store a frame that had `size` bytes before `compress`."""
-        self._size += size
+        packed = self._compressor.compress(frame)
+        self._size += len(frame)
         if self._sealer is None:
             self._store(packed)
             return

@@ -14,11 +14,9 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any
 
-from matriarch.backup.postgresql.basebackup import stripes
 from matriarch.backup.postgresql.basebackup.exclude import relation
 from matriarch.backup.postgresql.basebackup.file_map import Piece, pack_runs
 from matriarch.backup.postgresql.basebackup.files.base import ByteRange, DataDirectory, split
-from matriarch.backup.postgresql.basebackup.files.volume import VolumeDirectory
 from matriarch.backup.postgresql.basebackup.objects import FRAME_BYTES, ObjectWriter
 from matriarch.backup.postgresql.basebackup.pack_plan import DataFile, FileRange
 from matriarch.backup.postgresql.basebackup.page_checksums import PAGE, PageCheckResult, check
@@ -115,15 +113,12 @@ class PackReader:
         self._rule = rule
         self._progress = progress
         self._frame = memoryview(bytearray(FRAME_BYTES))
-        self._stripe_buffer = bytearray()  # allocated on first use
         self._fill = 0
         self._spans: list[_Span] = []
         self.findings = PageFindings()
 
     def read(self, number: int, stretches: tuple[FileRange, ...], sink: ObjectWriter) -> list[Part]:
         """Read the ranges into `sink` as pack `number`. Deleted files and truncated ends are skipped."""
-        if stripes.applies(number, stretches) and (striped := self._read_striped(number, stretches[0], sink)):
-            return striped
         self._fill = 0
         self._spans = []
         parts = []
@@ -152,37 +147,6 @@ class PackReader:
             )
             for s, g in parts
         ]
-
-    def _read_striped(self, number: int, stretch: FileRange, sink: ObjectWriter) -> list[Part]:
-        """Return no parts, with nothing written or counted, if the range must be read in order."""
-        if not isinstance(self._pgdata, VolumeDirectory):
-            return []
-        rule = self._rule
-        fork = relation(stretch.file.path)
-        checks = []
-
-        def is_valid(frame: memoryview, position: int) -> bool:
-            if rule is None or fork is None:
-                return True
-            first = fork.segment * rule.segment_blocks + position // PAGE
-            checks.append(check(frame, range(first, first + len(frame) // PAGE), rule.start_lsn))
-            return not checks[-1].bad
-
-        self._stripe_buffer = self._stripe_buffer or bytearray(stripes.BUFFER)
-        found = stripes.read(self._pgdata.root, stretch, self._stripe_buffer, is_valid, sink.compress)
-        if found is None:
-            return []
-        for result in checks:
-            self.findings.add(result, stretch.file.path)
-        parts = []
-        for index, stripe in enumerate(found):
-            while stripe.frames:
-                sink.write_compressed(stripe.frames.pop(0), FRAME_BYTES)
-                self._progress(FRAME_BYTES)
-            at = index * stripes.STRIPE
-            piece = Piece(pack=number, at=at, offset=stretch.offset + at, size=stripes.STRIPE, sha256=stripe.sha256)
-            parts.append(Part(stretch.file, piece))
-        return parts
 
     def _read_one(self, contents: Iterator[bytes | None], growing: _OpenPart, sink: ObjectWriter) -> int | None:
         """Take one file's ranges from `contents`. Return the number of bytes, or None if the file is missing."""

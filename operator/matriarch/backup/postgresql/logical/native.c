@@ -1,7 +1,6 @@
 /*
  * The inner loops of backups: the sums over rows (row_checksum.py) and the checksums of pages (page_checksums.py), which numpy
- * does where this was not compiled, 4 to 7 times slower; the rows of a COPY (copy_reader.py); and the SHA-256 of eight
- * streams at once (vector_sha256.py).
+ * does where this was not compiled, 4 to 7 times slower; and the rows of a COPY (copy_reader.py).
  *
  *     cc -O2 -shared -fPIC -o PREFIX/lib/matriarch/native-SHA.so native.c
  *
@@ -11,11 +10,6 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
-
-#if defined(__x86_64__) && defined(__linux__)
-#define X86
-#include <cpuid.h>
-#endif
 
 #if __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__
 #error "words are read in the order in which the machine has them"
@@ -265,114 +259,4 @@ matriarch_checksums(const unsigned char *pages, size_t count, const uint32_t *bl
 			folded ^= sums[lane];
 		found[page] = (uint16_t) (folded % 65535 + 1);
 	}
-}
-
-/* SHA-256 as in FIPS 180-4, section 6.2.2. Each element of a vector belongs to another stream. */
-#define STREAMS 8
-#define ROTATE(x, n) ((x) >> (n) | (x) << (32 - (n)))
-
-typedef uint32_t vector __attribute__((vector_size(4 * STREAMS)));
-
-static const uint32_t round_constants[64] = {
-	0x428A2F98, 0x71374491, 0xB5C0FBCF, 0xE9B5DBA5, 0x3956C25B, 0x59F111F1, 0x923F82A4, 0xAB1C5ED5,
-	0xD807AA98, 0x12835B01, 0x243185BE, 0x550C7DC3, 0x72BE5D74, 0x80DEB1FE, 0x9BDC06A7, 0xC19BF174,
-	0xE49B69C1, 0xEFBE4786, 0x0FC19DC6, 0x240CA1CC, 0x2DE92C6F, 0x4A7484AA, 0x5CB0A9DC, 0x76F988DA,
-	0x983E5152, 0xA831C66D, 0xB00327C8, 0xBF597FC7, 0xC6E00BF3, 0xD5A79147, 0x06CA6351, 0x14292967,
-	0x27B70A85, 0x2E1B2138, 0x4D2C6DFC, 0x53380D13, 0x650A7354, 0x766A0ABB, 0x81C2C92E, 0x92722C85,
-	0xA2BFE8A1, 0xA81A664B, 0xC24B8B70, 0xC76C51A3, 0xD192E819, 0xD6990624, 0xF40E3585, 0x106AA070,
-	0x19A4C116, 0x1E376C08, 0x2748774C, 0x34B0BCB5, 0x391C0CB3, 0x4ED8AA4A, 0x5B9CCA4F, 0x682E6FF3,
-	0x748F82EE, 0x78A5636F, 0x84C87814, 0x8CC70208, 0x90BEFFFA, 0xA4506CEB, 0xBEF9A3F7, 0xC67178F2,
-};
-
-static inline __attribute__((always_inline)) void
-sha256_blocks(uint32_t *state, const unsigned char *data, size_t size)
-{
-	vector		hash[8];
-
-	memcpy(hash, state, sizeof hash);
-	for (size_t at = 0; at + 64 <= size; at += 64)
-	{
-		vector		w[16];
-		vector		v[8];		/* the working variables a to h */
-		uint32_t	words[16][STREAMS];
-
-		for (int stream = 0; stream < STREAMS; stream++)
-#pragma GCC unroll 16
-			for (int t = 0; t < 16; t++)
-			{
-				uint32_t	big_endian;
-
-				memcpy(&big_endian, data + stream * size + at + 4 * t, 4);
-				words[t][stream] = __builtin_bswap32(big_endian);
-			}
-		memcpy(w, words, sizeof w);
-		memcpy(v, hash, sizeof v);
-#pragma GCC unroll 64
-		for (int t = 0; t < 64; t++)
-		{
-			if (t >= 16)
-			{
-				vector		x = w[(t - 15) % 16];
-				vector		y = w[(t - 2) % 16];
-
-				w[t % 16] += (ROTATE(x, 7) ^ ROTATE(x, 18) ^ x >> 3) + w[(t - 7) % 16];
-				w[t % 16] += ROTATE(y, 17) ^ ROTATE(y, 19) ^ y >> 10;
-			}
-			vector		choice = (v[4] & v[5]) ^ (~v[4] & v[6]);
-			vector		majority = (v[0] & v[1]) | (v[2] & (v[0] | v[1]));
-			vector		sum0 = ROTATE(v[0], 2) ^ ROTATE(v[0], 13) ^ ROTATE(v[0], 22);
-			vector		sum1 = ROTATE(v[4], 6) ^ ROTATE(v[4], 11) ^ ROTATE(v[4], 25);
-			vector		t1 = v[7] + round_constants[t] + w[t % 16] + choice + sum1;
-
-#pragma GCC unroll 8
-			for (int n = 7; n > 0; n--)
-				v[n] = v[n - 1];
-			v[4] += t1;
-			v[0] = t1 + sum0 + majority;
-		}
-		for (int n = 0; n < 8; n++)
-			hash[n] += v[n];
-	}
-	memcpy(state, hash, sizeof hash);
-}
-
-#ifdef X86
-static __attribute__((target("avx512vl"))) void
-sha256_avx512(uint32_t *state, const unsigned char *data, size_t size)
-{
-	sha256_blocks(state, data, size);
-}
-
-static __attribute__((target("avx2"))) void
-sha256_avx2(uint32_t *state, const unsigned char *data, size_t size)
-{
-	sha256_blocks(state, data, size);
-}
-#endif
-
-/* `data` has the next `size` bytes of each stream in turn. `state` has the first word of every stream, then the second. */
-void
-matriarch_sha256(uint32_t *state, const unsigned char *data, size_t size)
-{
-#ifdef X86
-	if (__builtin_cpu_supports("avx512vl"))
-		sha256_avx512(state, data, size);
-	else if (__builtin_cpu_supports("avx2"))
-		sha256_avx2(state, data, size);
-	else
-#endif
-		sha256_blocks(state, data, size);
-}
-
-/* Vectors beat OpenSSL only on a CPU that has no SHA instructions. */
-int
-matriarch_sha256_is_faster(void)
-{
-#ifdef X86
-	unsigned	eax, ebx, ecx, edx;
-
-	return __builtin_cpu_supports("avx2") && __get_cpuid_count(7, 0, &eax, &ebx, &ecx, &edx) && !(ebx & bit_SHA);
-#else
-	return 0;
-#endif
 }

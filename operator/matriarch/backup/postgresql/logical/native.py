@@ -38,8 +38,6 @@ def load(prefix: Path = Path(sys.prefix)) -> ctypes.CDLL | None:
     library.matriarch_copydata.restype = size
     library.matriarch_checksums.argtypes = [ctypes.c_void_p, size, ctypes.c_void_p, ctypes.c_void_p]
     library.matriarch_checksums.restype = None
-    library.matriarch_sha256.argtypes = [ctypes.c_void_p, ctypes.c_void_p, size]
-    library.matriarch_sha256.restype = None
     return library
 
 
