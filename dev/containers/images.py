@@ -33,7 +33,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -469,16 +469,21 @@ def build(recipe: Recipe) -> Image:
     return image
 
 
-def build_file(name: str, containerfile: Path, **arguments: str) -> Image:
-    """Build an auxiliary image from a self-contained Containerfile, with an empty build context."""
+def build_file(name: str, containerfile: Path, context: Mapping[str, bytes] | None = None, **arguments: str) -> Image:
+    """Build an auxiliary image from a Containerfile. `context` has the files that it copies, by relative path."""
+    files = context or {}
     inputs = {"base": base_image() + _foreign_platform(), "Containerfile": containerfile.read_text(), **arguments}
-    tag = digest((key, value.encode()) for key, value in inputs.items())
+    settings = [(key, value.encode()) for key, value in inputs.items()]
+    tag = digest([*settings, *files.items()])
     image = archived(f"localhost/matriarch/{name}:{tag}")
     with lock(CACHE / f"build-{name}.lock"):
         if not image.archive.exists():
             if not _exists(image.name):
-                with tempfile.TemporaryDirectory(prefix="matriarch-build-") as empty:
-                    _build(containerfile, Path(empty), "image", image.name, name, **arguments)
+                with tempfile.TemporaryDirectory(prefix="matriarch-build-") as folder:
+                    for path, content in files.items():
+                        Path(folder, path).parent.mkdir(parents=True, exist_ok=True)
+                        Path(folder, path).write_bytes(content)
+                    _build(containerfile, Path(folder), "image", image.name, name, **arguments)
             export(image)
             _prune(name, keep=image)
     return image

@@ -1,4 +1,4 @@
-"""Pass the host's apt and pip settings to image builds as build secrets.
+"""Pass the host's apt, pip and npm settings to image builds as build secrets.
 
 A company's mirror, proxy or certificate authority is part of the machine, never of the project or of an image. A secret
 is mounted for one build step and leaves no trace in the layer. A machine with nothing special hands nothing over.
@@ -17,6 +17,7 @@ from dev.host import DevError, run, say
 
 _CA_VARIABLES = ("PIP_CERT", "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE")
 _PIP = ("index-url", "extra-index-url", "trusted-host", "proxy", "timeout", "default-timeout")
+_NPM = ("registry", "proxy", "https-proxy")
 _PROXIES = ("http_proxy", "https_proxy", "no_proxy")
 _DEBIAN_ORG = re.compile(r"https?://[\w.-]+\.debian\.org/debian(-security)?")
 _DEBIAN_KEYRING = re.compile(r"(/\S*)?/debian-archive-keyring\.(gpg|pgp)")
@@ -144,6 +145,22 @@ def _pip_settings() -> dict[str, str]:
     return settings
 
 
+def _npm_settings() -> dict[str, str]:
+    """Return the host's npm registry and proxies. npm prints `null` for a setting that it lacks."""
+    if not shutil.which("npm"):
+        return {}
+    try:
+        text = run("npm", "config", "get", "--no-update-notifier", *_NPM, timeout=60)
+    except DevError:  # Only the sample needs npm, so a broken one must not stop the other builds.
+        return {}
+    settings = {}
+    for line in text.splitlines():
+        name, _, value = line.partition("=")
+        if name in _NPM and value != "null":
+            settings[name] = value
+    return settings
+
+
 def apt_settings() -> list[str]:
     """Return the host's apt settings for proxies and date checks (mirrors lag). Signatures are always checked."""
     dump = run("apt-config", "dump", "--format", '%f "%v";%n') if shutil.which("apt-config") else ""
@@ -152,7 +169,7 @@ def apt_settings() -> list[str]:
 
 
 def write_secrets(folder: Path) -> dict[str, Path]:
-    """Build secrets by id: `ca` (certificates), `pip` (pip.conf), `apt` (apt.conf), `sources` (sources.list).
+    """Build secrets by id: `ca` (certificates), `pip` (pip.conf), `npm` (npmrc), `apt` (apt.conf), `sources` (apt's).
 
     A build step reads them from /run/secrets/ID and must work without them.
     """
@@ -167,6 +184,11 @@ def write_secrets(folder: Path) -> dict[str, Path]:
         pip["cert"] = "/run/secrets/ca"
     secrets["pip"] = folder / "pip.conf"
     secrets["pip"].write_text("[global]\n" + "".join(f"{k} = {v}\n" for k, v in pip.items()))
+    npm = _npm_settings()
+    if ca_bundle:
+        npm["cafile"] = "/run/secrets/ca"
+    secrets["npm"] = folder / "npmrc"
+    secrets["npm"].write_text("".join(f"{k}={v}\n" for k, v in npm.items()))
     apt = ['Acquire::Retries "3";', *apt_settings()]
     if ca_bundle:
         apt.append('Acquire::https::CAInfo "/run/secrets/ca";')
