@@ -23,7 +23,7 @@ endif
 # `su` without a login leaves these out, and kubebox's tools are there.
 export PATH := $(PATH):/usr/sbin:/sbin
 
-.PHONY: help venv setup lock images release cluster cluster-down install bucket generate docs check unit model test test-area test-long test-results test-faults fuzz kills demo failover creation clean
+.PHONY: help venv setup lock images release cluster cluster-down install sample bucket generate docs check unit model test test-area test-long test-results test-faults fuzz kills demo failover creation clean
 
 help: ## show this help
 	@echo "make TARGET"
@@ -80,6 +80,10 @@ cluster: setup ## start a local three-node Kubernetes cluster, or reuse the runn
 
 install: setup ## build the images, load them into that cluster, and install the operator with Helm
 	@$(PYTHON_ENV) -m dev.install --name $(NAME) $(if $(filter-out 0,$(POSTGRES_18)),--postgres-18)
+
+sample: ## build the image of the quickstart's Prisma application, and load it into that cluster
+	@dev/setup.sh venv builder
+	@$(PYTHON_ENV) -m dev.codepal.image --name $(NAME)
 
 bucket: venv ## run a temporary S3 server in that cluster, for the quickstart
 	@$(PYTHON_ENV) -m dev.clusters.bucket --name $(NAME)

@@ -36,6 +36,7 @@ jobs:
       - name: Follow the quickstart
         run: |
           pipx install .
+          eval "$(make --silent sample | grep '^export ')"
           eval "$(make --silent bucket | grep '^export ')"
           .ci/quickstart
       - name: Run the demo on a new cluster

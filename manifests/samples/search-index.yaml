@@ -9,7 +9,7 @@ spec:
   cluster: orders
   table: Project
   columns: [name, description, ownerId, visibility, updatedAt]
-  # CodePal's production overlay puts policies on this table. Searches must filter by ownerId and visibility themselves.
+  # CodePal's row-security component puts policies on this table. Searches must filter by ownerId and visibility themselves.
   bypassRowSecurity: true
   target:
     url: https://opensearch.search.svc:9200

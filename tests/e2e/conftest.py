@@ -13,6 +13,7 @@ from bench.history.evidence import PodLogs
 from dev.clients.kubectl import Kubectl
 from dev.clients.product import Cluster
 from dev.clusters import cluster, install
+from dev.codepal import image as sample_image
 from dev.containers import images
 from dev.host import STATE, DevError, lock
 from tests.e2e.fixtures import Operator, artifacts, namespace, orders, pytest_runtest_makereport
@@ -76,6 +77,13 @@ def citus(kube_cluster: cluster.KubeCluster, operator: Operator) -> None:
     with lock(STATE / f"install-{NAME}.lock"):
         images.export(image)
         kube_cluster.load(image)
+
+
+@pytest.fixture(scope="session")
+def codepal_image(kube_cluster: cluster.KubeCluster, operator: Operator) -> str:
+    """Put the quickstart's application on every node, and return the image's name. It is too slow for core tests."""
+    with lock(STATE / f"install-{NAME}.lock"):
+        return sample_image.load(kube_cluster)
 
 
 @pytest.fixture(scope="session")

@@ -1,4 +1,4 @@
-# A stand-in for the application. It sets no `replicas`, so an apply does not start it during a release or a restore.
+# The Prisma application of ../app. It sets no `replicas`, so an apply does not start it during a release or a restore.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -19,20 +19,25 @@ spec:
       containers:
         - name: web
           image: codepal # see kustomization.yaml
-          command: [python, codepal.py]
-          workingDir: /app
+          ports:
+            - {name: http, containerPort: 3000}
+          # /health queries the database. As a readiness or liveness probe, it would take every Pod down in a failover.
           startupProbe:
-            exec:
-              command: [test, -e, /tmp/has-written]
+            httpGet: {path: /health, port: http}
             periodSeconds: 2
+            timeoutSeconds: 2
             failureThreshold: 600
           resources:
-            requests: {cpu: 10m, memory: 64Mi}
+            requests: {cpu: 10m, memory: 192Mi}
           securityContext:
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
-          volumeMounts:
-            - {name: program, mountPath: /app}
-      volumes:
-        - name: program
-          configMap: {name: codepal-program}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: codepal-web
+spec:
+  selector: {app: codepal}
+  ports:
+    - {name: http, port: 80, targetPort: http}

@@ -3,10 +3,5 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [database.yaml, application.yaml, api-account.yaml]
 configurations: [name-reference.yaml]
-generatorOptions:
-  annotations: {kustomize.toolkit.fluxcd.io/substitute: disabled}
-configMapGenerator:
-  - name: codepal-program
-    files: [codepal.py]
-# Name the application's image here. The stand-in runs in Matriarch's PostgreSQL image:
-# images: [{name: codepal, newName: "registry.example.com/matriarch/postgres:0.8.0"}]
+# Name the application's image here. `make sample` builds it from ../app:
+# images: [{name: codepal, newName: "registry.example.com/codepal:1"}]

@@ -1,4 +1,4 @@
-# The application connects through the pool, and verifies its certificate. docs/cluster/connect.md covers other drivers.
+# The application connects through the pooler, and verifies its certificate. docs/cluster/prisma.md explains the variables.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,7 +13,14 @@ spec:
               valueFrom:
                 secretKeyRef: {name: codepal-app, key: pooler-uri}
             - {name: PGSSLMODE, value: verify-full}
-            - {name: PGSSLROOTCERT, value: /etc/database/ca.crt}
+            - {name: NODE_EXTRA_CA_CERTS, value: /etc/database/ca.crt}
+            - {name: PGSSLROOTCERT, value: /etc/database/ca.crt} # for libpq and other drivers; Node.js ignores it
+            # For `prisma migrate`, which must bypass the pooler. Its engine takes TLS settings only from the URL.
+            - name: PRIMARY_URI
+              valueFrom:
+                secretKeyRef: {name: codepal-app, key: uri}
+            - name: DIRECT_URL
+              value: $(PRIMARY_URI)?sslmode=require&sslaccept=strict&sslcert=/etc/database/ca.crt
           volumeMounts:
             - {name: ca, mountPath: /etc/database}
       volumes:

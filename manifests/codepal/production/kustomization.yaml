@@ -4,6 +4,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: codepal-production
 resources: [../base, logical-backups.yaml, security.yaml]
+# For row-level security, add `components: [../row-security]`.
 patches:
   - path: cluster.yaml
   - path: store.yaml

@@ -1,5 +1,6 @@
 """Render CodePal's overlays, provide what the quickstart needs, and judge the result."""
 
+import contextlib
 import os
 import shlex
 import shutil
@@ -11,12 +12,14 @@ from pathlib import Path
 
 import yaml
 
+from dev.applications.codepal import Api, ApiError
 from dev.clients.kubectl import wait
 from dev.codepal.schema import OVERLAYS
 from dev.host import PROJECT
 from dev.servers import s3
 from dev.toolchain import programs
 from matriarch.decide.health.cluster import assess_cluster
+from tests.e2e.operations import maintenance_window
 from tests.monitoring.engine import alerting_rules
 from tests.monitoring.prometheus import run_prometheus, scrape_job
 
@@ -24,13 +27,36 @@ TIMEOUT = 420
 STEPS = {"development": "2 3 5 6 8 9", "production": "2 4 5 6 7 8 9"}
 
 
-def render(kubectl, overlay, name="codepal"):
+def render(kubectl, overlay, name="codepal", *, components=()):
     """Return the overlay's objects without a namespace, for an application with this name."""
-    text = kubectl.run("kustomize", OVERLAYS / overlay).replace("codepal", name)
-    objects = list(yaml.safe_load_all(text))
+    with tempfile.TemporaryDirectory() as folder:
+        shutil.copytree(OVERLAYS, folder, ignore=shutil.ignore_patterns("app"), dirs_exist_ok=True)
+        with Path(folder, overlay, "kustomization.yaml").open("a") as kustomization:
+            yaml.safe_dump({"components": [f"../{component}" for component in components]}, kustomization)
+        text = kubectl.run("kustomize", Path(folder, overlay))
+    objects = list(yaml.safe_load_all(text.replace("codepal", name)))
     for manifest in objects:
         del manifest["metadata"]["namespace"]
     return objects
+
+
+def prepare(overlay, cluster, image, kube_cluster, *, components=()):
+    """Return the overlay's objects with what a user adds: the image, and for production a bucket and its key."""
+    objects = render(cluster.kubectl, overlay, components=components)
+    only(objects, "Deployment")["spec"]["template"]["spec"]["containers"][0]["image"] = image
+    only(objects, "MaintenanceSchedule")["spec"]["window"] = maintenance_window(is_open=False)
+    if overlay == "production":
+        _add_bucket(objects, kube_cluster.s3())
+        cluster.create_key()
+    return objects
+
+
+def _add_bucket(objects, server):
+    bucket = new_bucket(server)
+    (store,) = only(objects, "DatabaseCluster")["spec"]["backup"]["stores"]
+    store["s3"] |= {"bucket": bucket["S3_BUCKET"], "endpoint": server.endpoint}
+    keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
+    objects.append({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "codepal-s3"}, "stringData": keys})
 
 
 def only(objects, kind):
@@ -65,10 +91,31 @@ def user_environment(kubectl, home):
     }
 
 
+def in_application(cluster, *command):
+    """Run a command in the application's Pod, and return its lines."""
+    return cluster.kubectl.run("exec", "deploy/codepal-web", "-n", cluster.namespace, "--", *command).splitlines()
+
+
 def sql(cluster, statement):
-    """Run a statement in the application's Pod, and return its lines."""
-    command = ("deploy/codepal-web", "-n", cluster.namespace, "--", "python", "codepal.py", statement)
-    return cluster.kubectl.run("exec", *command).splitlines()
+    return in_application(cluster, "node", "sql.js", statement)
+
+
+def application_api(cluster):
+    """Return a client of the application's Service, once that answers."""
+    service = cluster.kubectl.require("service", "codepal-web", cluster.namespace)
+    api = Api(f"http://{service['spec']['clusterIP']}")
+
+    def answers():
+        with contextlib.suppress(OSError, ApiError):
+            return api.request("/health")
+
+    wait("the application", answers, timeout=TIMEOUT, poll=1, show=cluster.describe)
+    return api
+
+
+def wait_for(cluster, condition, *resources):
+    options = (f"--for=condition={condition}", f"--timeout={TIMEOUT}s", "-n", cluster.namespace)
+    cluster.kubectl.run("wait", *options, *resources, timeout=TIMEOUT + 30)
 
 
 def wait_until_sound(cluster):

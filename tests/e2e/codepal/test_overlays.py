@@ -4,14 +4,22 @@ Two applies run by default, and all five with `CODEPAL_APPLIES=5`. Only the imag
 maintenance are set. `tests/e2e/quickstart/` runs `kubectl apply -k` itself.
 """
 
-import json
 import os
 
 import pytest
 
 from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster
-from tests.e2e.codepal.sample import TIMEOUT, matching_alerts, new_bucket, only, render, sql, wait_until_sound
+from tests.e2e.codepal.sample import (
+    TIMEOUT,
+    application_api,
+    matching_alerts,
+    only,
+    prepare,
+    sql,
+    wait_for,
+    wait_until_sound,
+)
 from tests.e2e.operations import maintenance_window
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.beside]
@@ -70,46 +78,25 @@ def schedules_and_application_last(cluster, objects):
 ORDERS = [application_first, in_the_maintenance_window, together, migration_last, schedules_and_application_last]
 
 
-def wait_for(cluster, condition, *resources):
-    options = (f"--for=condition={condition}", f"--timeout={TIMEOUT}s", "-n", cluster.namespace)
-    cluster.kubectl.run("wait", *options, *resources, timeout=TIMEOUT + 30)
-
-
-def postgres_image(operator):
-    deployment = operator.kubectl.require("deployment", operator.deployment(), operator.namespace)
-    (container,) = deployment["spec"]["template"]["spec"]["containers"]
-    variables = {variable["name"]: variable.get("value") for variable in container["env"]}
-    return json.loads(variables["MATRIARCH_POSTGRES_IMAGES"])["17"]
-
-
-def add_bucket(objects, server):
-    bucket = new_bucket(server)
-    (store,) = only(objects, "DatabaseCluster")["spec"]["backup"]["stores"]
-    store["s3"] |= {"bucket": bucket["S3_BUCKET"], "endpoint": server.endpoint}
-    keys = {"ACCESS_KEY_ID": server.access_key, "SECRET_ACCESS_KEY": server.secret_key}
-    objects.append({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "codepal-s3"}, "stringData": keys})
-
-
 @pytest.mark.parametrize("overlay", ["development", "production"])
 @pytest.mark.parametrize("start", ORDERS[: int(os.environ.get("CODEPAL_APPLIES", "2"))])
-def test_overlay_becomes_healthy(overlay, start, kube_cluster, kubectl, operator, namespace, artifacts):
-    objects = render(kubectl, overlay)
-    only(objects, "Deployment")["spec"]["template"]["spec"]["containers"][0]["image"] = postgres_image(operator)
-    only(objects, "MaintenanceSchedule")["spec"]["window"] = maintenance_window(is_open=False)
+def test_overlay_becomes_healthy(overlay, start, kube_cluster, kubectl, operator, codepal_image, namespace, artifacts):
     cluster = Cluster(kubectl, namespace, "codepal")
-    if overlay == "production":
-        add_bucket(objects, kube_cluster.s3())
-        cluster.create_key()
+    objects = prepare(overlay, cluster, codepal_image, kube_cluster)
 
     start(cluster, objects)
 
     wait_for(cluster, "Ready", "dbc/codepal", "migration/codepal", "bks/codepal-nightly", "maint/codepal")
     kubectl.run("rollout", "status", "deploy/codepal-web", "-n", namespace, timeout=TIMEOUT)
-    assert sql(cluster, 'SELECT id FROM "User" LIMIT 1')
+    api = application_api(cluster)
+    ann = api.sign_up("ann@example.com")
+    api.create_project(ann, "Tides")
+    assert api.projects(ann) == ["Tides"]
     if overlay == "production":
         wait_for(cluster, "Ready", "dbrole/analytics-user", "dbrole/backup-user")
         wait_for(cluster, "TablesProtected", "mdb/codepal")
-        wait("an audit entry", lambda: sql(cluster, "SELECT id FROM audit.audit_log LIMIT 1"), timeout=60)
+        api.sign_up("bob@example.com")
+        assert sql(cluster, "SELECT id FROM audit.audit_log WHERE new_values ->> 'email' = 'bob@example.com'")
     wait_for(cluster, "ArchivingWal" if overlay == "production" else "Shipping", "dbc/codepal")
     wait_until_sound(cluster)
     assert matching_alerts(cluster, operator, artifacts) == set()

@@ -14,12 +14,12 @@ from dev.clients.product import Cluster, Database, one_shot, resource, s3_store
 from dev.codepal import schema
 from dev.host import PROJECT
 from matriarch.decide.database.libraries import PRELOADED_FOR, PRELOADED_FOR_UNKNOWN
+from tests.e2e.codepal.sample import render
 
 pytestmark = pytest.mark.timeout(880)
 
 BUCKET = "e2e-databases"
 SAMPLES = [PROJECT / f"manifests/samples/{name}.yaml" for name in ("database-timescaledb", "database-age")]
-SECURITY = schema.OVERLAYS / "production/security.yaml"
 WAIT = 180
 TENANTS = """
     INSERT INTO "User" (id, email, "hashedPassword", "updatedAt")
@@ -83,8 +83,10 @@ def test_the_samples_survive_a_failover_and_a_physical_restore(kube_cluster, kub
 
     # TimescaleDB's library needs a rolling restart, and CodePal's tables come after their policies.
     kubectl.apply(*SAMPLES, namespace=namespace)
-    security = SECURITY.read_text().replace("cluster: codepal", "cluster: orders")
-    kubectl.run("apply", "-n", namespace, "-f", "-", stdin=security)
+    for manifest in render(kubectl, "production", components=["row-security"]):
+        if manifest["kind"] in ("Database", "DatabaseRole"):
+            manifest["spec"]["cluster"] = "orders"
+            kubectl.apply(manifest, namespace=namespace)
     for name, reason in (("metrics", "Applied"), ("graph", "Applied"), ("codepal", "WaitingForTables")):
         wait_for(cluster, name, has_reason(reason))
     cluster.wait_ready(timeout=WAIT)

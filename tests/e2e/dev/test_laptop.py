@@ -15,6 +15,7 @@ from dev.clients.kubectl import Kubectl, has_condition, wait
 from dev.clients.product import Cluster
 from dev.clusters import install
 from dev.clusters.cluster import KubeCluster, Nodes
+from dev.codepal import image as sample_image
 from dev.containers import images
 from dev.demo import NAMESPACE, s3_servers
 from dev.host import run
@@ -78,7 +79,7 @@ def test_the_demo_runs_with_api_access_alone(laptop: Laptop, kubectl: Kubectl) -
     wait("the end of all Pods", lambda: not kubectl.list("pod"), timeout=60)
 
 
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1200)
 def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
     laptop: Laptop, kube_cluster: KubeCluster, nodes: Nodes, kubectl: Kubectl
 ) -> None:
@@ -89,9 +90,13 @@ def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
         name: f"localhost/matriarch/{name}:{images.image_tag(recipe, images.REGISTRY_BASE)}"
         for name, recipe in images.RECIPES.items()
     }
-    for name, loaded in kube_cluster.load_images().items():
+
+    def tag_on_nodes(loaded: str, name: str) -> None:
         for node in nodes.cluster.nodes:
-            run("ctr", "-a", node.containerd, "-n", "k8s.io", "images", "tag", "--force", loaded, names[name])
+            run("ctr", "-a", node.containerd, "-n", "k8s.io", "images", "tag", "--force", loaded, name)
+
+    for name, loaded in kube_cluster.load_images().items():
+        tag_on_nodes(loaded, names[name])
 
     run_make(laptop, "install")
 
@@ -101,10 +106,15 @@ def test_the_quickstart_on_kind_needs_only_docker_kind_kubectl_and_helm(
     assert operator["status"]["readyReplicas"] >= 1
     assert (laptop.home / "kind-clusters").read_text().split() == ["matriarch-dev"]
 
+    run_make(laptop, "sample")
+    sample = (laptop.home / "kind-images").read_text().split()[-1]
+    tag_on_nodes(sample_image.load(kube_cluster), sample)
+
     # `tests/e2e/quickstart/` runs all steps. These use the bucket, the command and a port-forward.
     clone = '"$HOME/matriarch"'
     laptop.add_program("matriarch", f'PYTHONPATH={clone}/operator {clone}/.venv/bin/python -m matriarch.cli.main "$@"')
-    quickstart = laptop.run("sh", "-ec", 'eval "$(make --silent bucket)"; .ci/quickstart 2 4 6', timeout=500)
+    script = 'eval "$(make --silent sample bucket)"; .ci/quickstart 2 4 6'
+    quickstart = laptop.run("sh", "-ec", script, timeout=500)
     assert quickstart.returncode == 0, quickstart.stdout
 
     run_make(laptop, "images", "REFRESH=1", "PACKAGES=first second", "PLATFORM=linux/arm64")

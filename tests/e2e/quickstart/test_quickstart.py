@@ -1,15 +1,22 @@
 """The quickstart's own commands take each overlay through its day."""
 
-import json
 import subprocess
 
 import pytest
 
-from dev.clients.kubectl import has_condition, wait
+from dev.clients.kubectl import has_condition
 from dev.clients.product import Cluster
 from dev.clusters.ownership import delete_namespace
 from dev.host import PROJECT
-from tests.e2e.codepal.sample import STEPS, matching_alerts, new_bucket, sql, user_environment, wait_until_sound
+from tests.e2e.codepal.sample import (
+    STEPS,
+    application_api,
+    matching_alerts,
+    new_bucket,
+    sql,
+    user_environment,
+    wait_until_sound,
+)
 
 pytestmark = pytest.mark.timeout(1000)
 
@@ -25,20 +32,18 @@ def namespace(overlay, kubectl, operator):
 
 
 @pytest.mark.parametrize("overlay", STEPS)
-def test_the_day_of_the_page(overlay, kube_cluster, kubectl, operator, namespace, artifacts, tmp_path):
+def test_the_day_of_the_page(overlay, kube_cluster, kubectl, operator, codepal_image, namespace, artifacts, tmp_path):
     environment = user_environment(kubectl, tmp_path) | new_bucket(kube_cluster.s3())
+    environment["CODEPAL_IMAGE"] = codepal_image
     # Unlike Python's timeout, this one also ends the port-forward.
     subprocess.run(["timeout", "900", PROJECT / ".ci/quickstart", STEPS[overlay]], env=environment, check=True)
 
     cluster = Cluster(kubectl, namespace, "codepal")
     assert sql(cluster, "SELECT count(*) FROM _prisma_migrations") == ["4"]
     assert [has_condition(restore, "Complete") for restore in kubectl.list("restore", namespace)] == [True]
-    backup = json.loads((tmp_path / "codepal/backup.json").read_text())
-    before_deletion = backup["completed"].replace("T", " ").removesuffix("Z")
-    assert sql(cluster, f"""SELECT id FROM "User" WHERE "updatedAt" < '{before_deletion}'""")
-    users = sql(cluster, 'SELECT count(*) FROM "User"')
-    wait("the next write", lambda: sql(cluster, 'SELECT count(*) FROM "User"') != users, timeout=60)
+    (ann,) = sql(cluster, 'SELECT "sessionToken" FROM "Session"')
+    assert application_api(cluster).projects(ann) == ["After the restore", "After the release", "First"]
     if overlay == "production":
-        assert cluster.primary == "codepal-2"
+        assert cluster.primary != "codepal-2"  # the switchover's target, whose Pod the page deletes
     wait_until_sound(cluster)
     assert matching_alerts(cluster, operator, artifacts) == set()

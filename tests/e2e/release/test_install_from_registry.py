@@ -13,6 +13,7 @@ import pytest
 from dev.clients.kubectl import Kubectl
 from dev.clusters.cluster import Nodes
 from dev.clusters.install import NAMESPACE
+from dev.codepal import image as sample_image
 from dev.containers import start_check
 from dev.host import PROJECT, run
 from dev.kubebox.processes import Processes
@@ -60,12 +61,15 @@ def test_the_quickstart_passes_after_helm_install_and_after_kubectl_apply(
     release: str, shell: Callable[[str], str], kubectl: Kubectl, nodes: Nodes
 ) -> None:
     pinned_images = set(shell("tar -xzf dist/samples.tar.gz; grep -v /cli: dist/images.txt").split())
+    application = f"{release}/codepal:1"  # Its users build it themselves, so it is not part of a release.
+    archive = f"docker-archive:{sample_image.build().archive}"
+    run("skopeo", "copy", "--quiet", "--dest-tls-verify=false", archive, f"docker://{application}", timeout=600)
 
     def quickstart(overlay: str) -> None:
-        shell(f"rm -rf codepal; .ci/quickstart {STEPS[overlay]} 2>&1")  # A failure shows both streams.
-        assert {
-            container["image"] for pod in kubectl.list("pod") for container in pod["spec"]["containers"]
-        } == pinned_images
+        # A failure shows both streams.
+        shell(f"rm -rf codepal; CODEPAL_IMAGE={application} .ci/quickstart {STEPS[overlay]} 2>&1")
+        running = {container["image"] for pod in kubectl.list("pod") for container in pod["spec"]["containers"]}
+        assert running == pinned_images | {application}
 
     shell(manual_command("Helm", release) + " --plain-http")
     quickstart("production")

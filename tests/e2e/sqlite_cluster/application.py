@@ -46,8 +46,7 @@ class Application:
             "command": ["python", "-c", SERVE],
         }
         del pod["containers"][0]["startupProbe"]
-        config_maps = [manifest for manifest in objects if manifest["kind"] == "ConfigMap"]
-        self.cluster.kubectl.apply(*config_maps, deployment, namespace=self.cluster.namespace)
+        self.cluster.kubectl.apply(deployment, namespace=self.cluster.namespace)
 
     def sql(self, statement: str) -> Any:
         kubectl = self.cluster.kubectl
