@@ -19,7 +19,6 @@ from dev.host import PROJECT
 from dev.servers import s3
 from dev.toolchain import programs
 from matriarch.decide.health.cluster import assess_cluster
-from tests.e2e.operations import maintenance_window
 from tests.monitoring.engine import alerting_rules
 from tests.monitoring.prometheus import run_prometheus, scrape_job
 
@@ -44,7 +43,6 @@ def prepare(overlay, cluster, image, kube_cluster, *, components=()):
     """Return the overlay's objects with what a user adds: the image, and for production a bucket and its key."""
     objects = render(cluster.kubectl, overlay, components=components)
     only(objects, "Deployment")["spec"]["template"]["spec"]["containers"][0]["image"] = image
-    only(objects, "MaintenanceSchedule")["spec"]["window"] = maintenance_window(is_open=False)
     if overlay == "production":
         _add_bucket(objects, kube_cluster.s3())
         cluster.create_key()

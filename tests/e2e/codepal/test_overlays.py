@@ -83,6 +83,7 @@ ORDERS = [application_first, in_the_maintenance_window, together, migration_last
 def test_overlay_becomes_healthy(overlay, start, kube_cluster, kubectl, operator, codepal_image, namespace, artifacts):
     cluster = Cluster(kubectl, namespace, "codepal")
     objects = prepare(overlay, cluster, codepal_image, kube_cluster)
+    only(objects, "MaintenanceSchedule")["spec"]["window"] = maintenance_window(is_open=False)
 
     start(cluster, objects)
 

@@ -16,8 +16,8 @@ from dev.applications.codepal import ApiError, WorkingCopy
 from dev.clients.kubectl import wait
 from dev.clients.product import Cluster
 from dev.host import PROJECT
-from tests.e2e.codepal.sample import TIMEOUT, application_api, in_application, prepare, sql, wait_for
-from tests.e2e.operations import pick_replica
+from tests.e2e.codepal.sample import TIMEOUT, application_api, in_application, only, prepare, sql, wait_for
+from tests.e2e.operations import maintenance_window, pick_replica
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -81,6 +81,7 @@ def creating_projects(api, token, prefix):
 def test_prisma_on_the_production_overlay(kube_cluster, kubectl, nodes, codepal_image, namespace, tmp_path):
     cluster = Cluster(kubectl, namespace, "codepal")
     objects = prepare("production", cluster, codepal_image, kube_cluster, components=["row-security"])
+    only(objects, "MaintenanceSchedule")["spec"]["window"] = maintenance_window(is_open=False)
     kubectl.apply(*objects, namespace=namespace)
     wait_for(cluster, "Ready", "dbc/codepal", "migration/codepal")
     wait_for(cluster, "TablesProtected", "mdb/codepal")
