@@ -321,16 +321,8 @@ class Leadership:
         if (other := await self._other_timeline(lease)) is not None:
             closed = other
         left = self.gate_not_before - boottime()
-        waits = lease.mode == "quorum" and closed and boottime() - self._begun > SECOND
-        # Without free space for another segment, PostgreSQL would crash.
-        if (
-            waits
-            and instance.volume.space.state == "ok"
-            and self._segment_switches < MAX_SEGMENT_SWITCHES
-            and self._due("segment", 3.0)
-        ):
-            self._segment_switches += 1
-            await instance.server.quorum.switch_segment()
+        if lease.mode == "quorum" and closed and boottime() - self._begun > SECOND:
+            await self._switch_segment_for_voters()
         if closed or left > 0:
             instance.gate.reason = closed or "the previous primary's lease has not expired yet"
             return
@@ -374,6 +366,19 @@ class Leadership:
         )
         await self.destinations.wait_for_pending_write()
         await instance.routing.route_writes_here(lease.epoch)  # the other Services follow in the first round
+
+    async def _switch_segment_for_voters(self) -> None:
+        """Let a voter stream that requests WAL past the end of this segment. See `Quorum.switch_segment`."""
+        # Without free space for another segment, PostgreSQL would crash.
+        has_space = self.instance.volume.space.state == "ok"
+        if not has_space or self._segment_switches >= MAX_SEGMENT_SWITCHES or not self._due("segment", 3.0):
+            return
+        quorum = self.instance.server.quorum
+        # The voters may only be starting late. If the switches invalidated their slots, none could ever confirm.
+        slot_limit = await quorum.slot_limit_segments()
+        if slot_limit is None or self._segment_switches < max(slot_limit // 2, 1):
+            self._segment_switches += 1
+            await quorum.switch_segment()
 
     async def _advance_sequences(self, config: ClusterConfig) -> bool:
         """Keep a coordinator from repeating ids after a recovery. Return False if that was done already."""

@@ -359,7 +359,11 @@ def _clone(history: RepairHistory, observation: StandbyObservation, now: float, 
     least = max(observation.k, 1)
     if not ruined and observation.voter and observation.other_voters >= least > observation.source.others:
         # The standby would stop in vain, because the primary removes no voter while too few others stream.
-        return RepairAction("wait", "a re-clone is needed, but too few other replicas are streaming to spare this one")
+        return RepairAction(
+            "wait",
+            "a re-clone is needed, but too few other replicas are streaming to spare this one; "
+            "if none can, raise spec.instances by one until they are repaired",
+        )
     pause = clone_pause(history, now)
     if pause > 0:
         return RepairAction(

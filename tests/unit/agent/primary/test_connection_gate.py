@@ -59,6 +59,7 @@ class World:
     confirms: int = 1  # how many voters have flushed the new timeline
     space: Space = field(default_factory=Space)
     settled: bool = True  # whether no earlier write to the Lease can still arrive
+    slot_limit: int | None = None  # segments
     running: str = ""  # the synchronous_standby_names that PostgreSQL already has
 
     def leadership(self) -> Leadership:
@@ -72,6 +73,9 @@ class World:
 
         async def switch_segment() -> None:
             self.calls.append("switch segment")
+
+        async def slot_limit_segments() -> int | None:
+            return self.slot_limit
 
         async def poll(**_: object) -> Any:
             self.primary.postgres.status = SimpleNamespace(timeline=self.timeline)
@@ -105,6 +109,7 @@ class World:
                 flushed_by=flushed_by,
                 replication=replication,
                 switch_segment=switch_segment,
+                slot_limit_segments=slot_limit_segments,
                 narrow_standby_names=narrow_standby_names,
                 standby_names=standby_names,
             ),
@@ -283,6 +288,21 @@ async def test_no_segment_switch_without_free_space(state: State, calls: list[st
     leadership._begun -= 2 * SECOND
     await leadership.try_open_gate()
     assert world.calls == calls
+
+
+@pytest.mark.parametrize(("slot_limit", "switches"), [(None, 8), (100, 8), (6, 3), (1, 1)])
+async def test_segment_switches_leave_the_wal_of_late_voters(
+    slot_limit: int | None, switches: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """After hibernation, the replicas' Pods can start long after the primary's."""
+    now = SECOND
+    monkeypatch.setattr(primary_leadership, "boottime", lambda: now)
+    world = World(timeline=CLAIM, observed=CLAIM, confirms=0, slot_limit=slot_limit)
+    leadership = world.leadership()
+    for _ in range(60):
+        now += SECOND
+        await leadership.try_open_gate()
+    assert world.calls == ["switch segment"] * switches
 
 
 async def test_empty_names_mutant_survives_opening_the_gate(monkeypatch: pytest.MonkeyPatch) -> None:

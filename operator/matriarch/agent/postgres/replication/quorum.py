@@ -38,6 +38,8 @@ WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical')"
 
 _KEPT = "SELECT setting::int AS megabytes FROM pg_settings WHERE name = 'wal_keep_size'"
 
+_SLOT_LIMIT = "SELECT setting::int AS megabytes FROM pg_settings WHERE name = 'max_slot_wal_keep_size'"
+
 _FAR = "SELECT count(*) AS far FROM pg_replication_slots WHERE restart_lsn < pg_current_wal_lsn() - $1::numeric"
 
 _WAITS = "SELECT wait_event = 'SyncRep' AS waits FROM pg_stat_activity WHERE pid = $1"
@@ -185,6 +187,12 @@ class Quorum:
         """Return how many bytes the WAL must advance before the current segment can be removed."""
         row = await self._handle.sessions.fetchrow("WAL retention", _KEPT, timeout=2.0)
         return (int(row["megabytes"]) << 20) + 2 * SEGMENT_SIZE
+
+    async def slot_limit_segments(self) -> int | None:
+        """Return how many segments a replication slot may retain, or None if there is no limit."""
+        row = await self._handle.sessions.fetchrow("slot limit", _SLOT_LIMIT, timeout=2.0)
+        megabytes = int(row["megabytes"])
+        return (megabytes << 20) // SEGMENT_SIZE if megabytes >= 0 else None
 
     async def slots_are_caught_up(self) -> bool:
         """Return whether every replication slot is within two segments of the current WAL position."""
