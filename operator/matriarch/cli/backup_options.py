@@ -209,7 +209,9 @@ class DrillOptions(StoreOptions):
         list[str] | None,
         typer.Option("--query", help="SQL that must succeed, and be true if boolean. Can be repeated."),
     ] = None
-    database: Annotated[str, typer.Option("--database", "-d", help="Database for --query.")] = "app"
+    database: Annotated[
+        str, typer.Option("--database", "-d", help="Database for --query.", show_default="the project's, or app")
+    ] = "app"
     heapallindexed: Annotated[bool, typer.Option("--heapallindexed", help="Check that every row is indexed.")] = False
     allow_unencrypted: Unencrypted = False
     namespace: Namespace = None

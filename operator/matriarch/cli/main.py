@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import gc
+import io
 import pkgutil
 import sys
 from typing import Annotated
@@ -123,6 +124,8 @@ def main() -> None:
         arguments = arguments[: arguments.index("--")]
     if "" in arguments:
         usage("An argument is empty. Check for an unset shell variable.")
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)  # In a pipe, results would follow later messages on stderr.
     completion.prepare_completion()
     gc.set_threshold(20_000)  # Imports and parsed documents create many objects, and almost no garbage.
     atexit.register(gc.freeze)  # The last collections would only free memory.

@@ -26,6 +26,7 @@ FREE_SPACE = "Grow the volume or the quota, or delete old backups with `matriarc
 _BACK_UP = "Remove the cause, then run `matriarch backup{name}`."
 _SEE_GAPS = "`matriarch verify --store STORE --recovery` shows what can be restored."
 _ROTATE = "Put the earlier key back, or use it in `matriarch keys rotate`."
+_RESTORE_FILE = "If the file is lost, stop the application and run `matriarch restore`."
 _AS_DESCRIBED = "Correct what the message names."
 _REACH_SOURCE = "Correct what the message names, or check the source's address, its pg_hba.conf and the network."
 
@@ -156,6 +157,7 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "NotScheduled": "Create a BackupSchedule, or resume one.",
     "BaseBackupMissing": "Find out what deleted it. The store is being checked, and a new backup follows.",
     "ArchiveUnreadable": "Correct what the message names. It is read again within three minutes.",
+    "DatabaseNotFound": _RESTORE_FILE,
     "RolledBack": "Run `matriarch backup{name}`.",
     "Overdue": "Run `matriarch backup{name}`, and check that the schedule still runs.",
     "DatabaseEmptied": "Restore the data, then run `matriarch backup{name}`. Otherwise this is reported for a week.",
@@ -187,6 +189,7 @@ _OTHER_STEPS: Mapping[str, str] = {
     "AgentsUnreachable": "Allow port 7443 from the operator in your NetworkPolicies.",
     "NotConnected": "Start the instance. If it was removed for good, drop its replication slot.",
     "Unreachable": "Check the URL and the server.",
+    "DatabaseNotFound": _RESTORE_FILE,
     "DatabaseCorrupt": "Keep a copy of the damaged file, and restore the newest good backup.",
     "DamageFound": "Repair or restore the database, then run `matriarch maintain{name} --task integrity`.",
     "ExpansionFailed": "Raise the provider's quota or wait for its rate limit; see the PVC.",
