@@ -25,7 +25,7 @@ export PYTHONPATH=operator:.
 DEBIAN_PACKAGES="buildah:buildah ca-certificates:/etc/ssl/certs/ca-certificates.crt conntrack:conntrack containerd:ctr
 containernetworking-plugins:/usr/lib/cni/bridge debootstrap:debootstrap e2fsprogs:mkfs.ext4 gcc:cc iproute2:tc iptables:iptables kmod:modprobe libc6-dev:/usr/include/stdio.h
 mmdebstrap:mmdebstrap mount:losetup nftables:nft procps:sysctl runc:runc spin:spin util-linux:nsenter xfsprogs:mkfs.xfs
-curl:curl jq:jq"
+curl:curl jq:jq sqlite3:sqlite3"
 
 # Go's installer uses this folder, which only login shells have on their PATH.
 [ ! -x /usr/local/go/bin/go ] || PATH="/usr/local/go/bin:$PATH"

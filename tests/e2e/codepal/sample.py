@@ -2,9 +2,7 @@
 
 import contextlib
 import os
-import shlex
 import shutil
-import sys
 import tempfile
 import uuid
 from datetime import UTC, datetime
@@ -15,12 +13,12 @@ import yaml
 from dev.applications.codepal import Api, ApiError
 from dev.clients.kubectl import wait
 from dev.codepal.schema import OVERLAYS
-from dev.host import PROJECT
 from dev.servers import s3
 from dev.toolchain import programs
 from matriarch.decide.health.cluster import assess_cluster
 from tests.monitoring.engine import alerting_rules
 from tests.monitoring.prometheus import run_prometheus, scrape_job
+from tests.support.tutorial import install_command
 
 TIMEOUT = 420
 STEPS = {"development": "2 3 5 6 8 9", "production": "2 4 5 6 7 8 9"}
@@ -77,14 +75,9 @@ def new_bucket(server):
 
 def user_environment(kubectl, home):
     """Return the variables of a user who has a kubeconfig of their own, kubectl and the command."""
-    command = home / "bin/matriarch"
-    command.parent.mkdir()
-    program = shlex.join(["env", f"PYTHONPATH={PROJECT / 'operator'}", sys.executable, "-m", "matriarch.cli.main"])
-    command.write_text(f'#!/bin/sh\nexec {program} "$@"\n')
-    command.chmod(0o755)
     return {
         "HOME": str(home),
-        "PATH": f"{command.parent}:{programs.BIN}:{os.environ['PATH']}",
+        "PATH": f"{install_command(home)}:{programs.BIN}:{os.environ['PATH']}",
         "KUBECONFIG": str(shutil.copy(kubectl.kubeconfig, home / "kubeconfig")),
     }
 
