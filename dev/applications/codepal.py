@@ -110,7 +110,7 @@ class WorkingCopy:
         """Run the server on a free local port. It needs the client from `prisma generate`."""
         log = self.folder / "server.log"
         environment = self._environment() | {"HOST": "127.0.0.1", "PORT": "0"}
-        command = [npm_packages().node, "server.js"]
+        command = [str(npm_packages().node), "server.js"]
         with log.open("w") as output:
             server = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=output, stderr=output)
         try:

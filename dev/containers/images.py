@@ -469,7 +469,9 @@ def build(recipe: Recipe) -> Image:
     return image
 
 
-def build_file(name: str, containerfile: Path, context: Mapping[str, bytes] | None = None, **arguments: str) -> Image:
+def build_file(
+    name: str, containerfile: Path, context: Mapping[str, bytes] | None = None, /, **arguments: str
+) -> Image:
     """Build an auxiliary image from a Containerfile. `context` has the files that it copies, by relative path."""
     files = context or {}
     inputs = {"base": base_image() + _foreign_platform(), "Containerfile": containerfile.read_text(), **arguments}
