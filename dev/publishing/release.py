@@ -109,7 +109,8 @@ def publish(release: Release, out: Path, *, pushed: bool = False) -> None:
     manifests = run(kubectl, "kustomize", PROJECT / "manifests/base", timeout=120)
     (out / "install.yaml").write_text(pin_manifests(manifests, pins, release.version))
     (out / "images.txt").write_text("".join(f"{pin}\n" for pin in pins.values()))
-    run("tar", "-czf", out / "samples.tar.gz", "-C", PROJECT, *SAMPLES, timeout=60)
+    local_files = ("--exclude=node_modules", "--exclude=generated")  # if the sample application has run in the checkout
+    run("tar", "-czf", out / "samples.tar.gz", *local_files, "-C", PROJECT, *SAMPLES, timeout=60)
     chart = package_chart(helm, release, out)
     _write_checksums(out, ["images.txt", "install.yaml", WHEEL, chart.name, "samples.tar.gz"])
     run(helm, "push", chart, f"oci://{release.registry}/charts", *release.helm_options, timeout=300)

@@ -81,7 +81,7 @@ def test_the_quickstart_passes_after_helm_install_and_after_kubectl_apply(
     node_addresses = {
         pod["status"]["hostIP"]
         for pod in kubectl.list("pod", "codepal-production")
-        if pod["status"]["phase"] == "Running"
+        if pod["status"]["phase"] == "Running" and pod["spec"]["containers"][0]["image"] != application
     }
     assert len(node_addresses) > 1
     assert {(address, layer["digest"]) for address in node_addresses for layer in manifest["layers"]} <= downloads
