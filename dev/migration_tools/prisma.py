@@ -4,8 +4,9 @@
 
 The packages are pinned in dev/migration_tools/prisma_cli/. Prisma normally downloads a native schema engine. This
 installation uses Prisma's WebAssembly build instead, so it needs no network afterwards. It differs from the native
-engine in three ways: `migrate dev` on PostgreSQL needs Prisma 7 and a `shadowDatabaseUrl`, `migrate status` and
-`migrate dev` fail on a SQLite file without a history table, and a SQLite URL must have an absolute path.
+engine in four ways: `migrate dev` on PostgreSQL needs Prisma 7 and a `shadowDatabaseUrl`, `migrate status` and
+`migrate dev` fail on a SQLite file without a history table, `migrate reset` fails on SQLite, and a SQLite URL must have
+an absolute path.
 """
 
 from __future__ import annotations
