@@ -108,5 +108,5 @@ def test_the_documented_extras_exist(wheel: Path) -> None:
 def test_directory_backup_reports_missing_c_library(scripts, tmp_path):
     """The library is built into the image, and is not part of the wheel."""
     url = f"postgresql:///app?host={tmp_path}"  # no server listens there
-    options = ("--store", tmp_path, "--format", "directory")
+    options = ("--store", tmp_path, "--format", "directory", "--unencrypted")
     assert "C library" in execute(scripts / "matriarch", "backup", "--url", url, *options, home=tmp_path).stderr
