@@ -1,4 +1,4 @@
-# A SQLite database whose changes reach S3 within ten seconds, encrypted. See docs/local/sqlite.md.
+# A SQLite database whose changes reach S3 within ten seconds, encrypted. See docs/cluster/sqlite.md.
 # First create the Secret orders-backup-key, as in docs/backup/stores.md, "Encryption".
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster

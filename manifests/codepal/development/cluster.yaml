@@ -1,4 +1,4 @@
-# A SQLite file, with backups on a second volume. See docs/local/sqlite.md.
+# A SQLite file, with backups on a second volume. See docs/cluster/sqlite.md.
 apiVersion: matriarch.dev/v1alpha1
 kind: DatabaseCluster
 metadata:

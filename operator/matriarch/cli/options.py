@@ -6,7 +6,7 @@ no `repr`, because a URL can contain a password.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, ClassVar
 
@@ -32,7 +32,6 @@ Store = Annotated[
         "Append ?as-of=TIME to read an earlier S3 state.",
     ),
 ]
-RequiredStore = Annotated[str, typer.Option("--store", help=f"An {STORE_URL_HELP}, or a directory.")]
 Endpoint = Annotated[
     str | None, typer.Option("--endpoint", help="Server URL, for a store outside AWS, Google and Azure.")
 ]
@@ -102,11 +101,6 @@ class CatalogOptions(StoreOptions):
     """For a command that also works without a key. With --store, it takes none from `.env` alone."""
 
     needs_key: ClassVar[bool] = False
-
-
-@dataclass(frozen=True, kw_only=True, repr=False)
-class RequiredStoreOptions(CatalogOptions):
-    store: RequiredStore = field()
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)

@@ -14,6 +14,7 @@ from typer.core import TyperCommand, TyperGroup
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
 from matriarch.cli.terminal import fail, usage
+from matriarch.cli.value_names import value_name
 from matriarch.common.errors import MatriarchError
 from matriarch.settings.store_syntax import BUCKET_SCHEMES, clean_endpoint, refuse_keys
 
@@ -127,6 +128,8 @@ class _Command(TyperCommand):
         if any(parameter.name == "namespace" for parameter in self.params):
             self.params += _kubeconfig_options()
         self.params.sort(key=_position)
+        for option in filter(_needs_value_name, self.params):
+            option.metavar = value_name(option.opts[0], getattr(option, "help", None) or "")
         self.sections = _OPTION_SECTIONS.get(getattr(self.callback, "function", None), {})
         if self.sections:
             self.params.sort(key=self._position_in_sections)
@@ -176,10 +179,17 @@ class _Command(TyperCommand):
             refuse_keys(ctx.params.get("store") or "")
             if "endpoint" in ctx.params:
                 ctx.params["endpoint"] = clean_endpoint(ctx.params["endpoint"])
-            with using(KubeconfigChoice(file, context, ctx.params.get("namespace"))):
+            command = ctx.command_path.removeprefix(f"{ctx.find_root().command_path} ")
+            argument = ctx.params.get("name") or ctx.params.get("area")
+            with using(KubeconfigChoice(file, context, ctx.params.get("namespace"), command, argument)):
                 return super().invoke(ctx)
         except MatriarchError as error:  # raised outside the main work, for example by a bad store URL or key file
             fail(error)
+
+
+def _needs_value_name(parameter: Any) -> bool:
+    takes_value = parameter.param_type_name == "option" and not parameter.is_flag
+    return takes_value and parameter.metavar is None and not parameter.type_descriptor.is_choice
 
 
 def _position(parameter: Any) -> int:

@@ -98,7 +98,8 @@ def _read_files(paths: Sequence[Path]) -> dict[Path, dict[str, Any]]:
     """Parse the kubeconfig files. Missing and empty files are skipped, as long as one file exists."""
     existing = [path for path in paths if path.exists()]
     if not existing:
-        raise Refused(f"No kubeconfig was found: there is no file {' or '.join(map(str, paths))}; set KUBECONFIG.")
+        message = f"No kubeconfig was found: there is no file {' or '.join(map(str, paths))}; set KUBECONFIG."
+        raise Refused(message, reason="NoKubeconfig")
     files = {}
     for path in existing:
         try:

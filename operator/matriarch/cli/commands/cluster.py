@@ -23,6 +23,11 @@ def status(
     """Show the health and the last backup of your project's database, or of the cluster NAME.
 
     Exits with 1 if the database is not ready or its backups are unhealthy.
+
+    \b
+    Examples:
+      matriarch status
+      matriarch status orders --watch
     """
     if name is None:
         if watch:

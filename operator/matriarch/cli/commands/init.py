@@ -30,6 +30,11 @@ def init(
     backup, you confirm that you have saved that key. In a terminal, it offers continuous backups. Nothing is
     overwritten, and no backup is taken if a store already has one. Afterwards, backup, backups, restore, status,
     doctor, migrate, dashboard and serve need no options.
+
+    \b
+    Examples:
+      matriarch init
+      matriarch init --url file:./data/shop.db
     """
     from matriarch.cli.project.setup import set_up
 

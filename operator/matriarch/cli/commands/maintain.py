@@ -7,9 +7,10 @@ from typing import Annotated
 import typer
 
 from matriarch.cli import modes, terminal
-from matriarch.cli.commands.target import NO_DATABASE, Url, database_url
+from matriarch.cli.commands.target import NO_DATABASE, OR_INIT, Url, database_url
 from matriarch.cli.options import Endpoint, Json, Namespace, Store, Timeout, wants_json
 from matriarch.common.errors import Refused
+from matriarch.settings.project import Project
 
 _STANDALONE_ONLY = {
     "cleanup": "--cleanup requires --url. For a cluster, declare spec.cleanup in its MaintenanceSchedule.",
@@ -68,13 +69,16 @@ def maintain(
         terminal.usage("--last excludes --task, --cleanup and --dry-run.")
     if not 0 < timeout <= 7 * 86_400:
         terminal.usage("--timeout must be positive, and at most a week.")
+    project = Project.find()
+    if name is None and url is None and project.is_initialized and (choice := project.database(None)):
+        url = choice.url
     if name is not None:
         modes.refuse(context, _STANDALONE_ONLY)
         from matriarch.cli.kubernetes.maintain import last_report, request_run
 
         report = last_report(name, namespace) if last else request_run(name, namespace, words, timeout, dry_run=dry_run)
     elif not url:
-        terminal.usage(NO_DATABASE)
+        terminal.usage(f"{NO_DATABASE} {OR_INIT}")
     elif last:
         from matriarch.local.maintenance_report import load_report
 
@@ -84,6 +88,8 @@ def maintain(
         from matriarch.cli.standalone.maintain import Options, maintain_database
         from matriarch.local.maintenance_report import save_report
 
-        report = maintain_database(url, Options(tasks, tuple(cleanup or ()), dry_run, timeout, store, endpoint))
+        uses_settings = store is None and project.is_initialized and not modes.given(context, "url")
+        options = Options(tasks, tuple(cleanup or ()), dry_run, timeout, store, endpoint, uses_settings)
+        report = maintain_database(url, options)
         save_report(url, report)
     out.show_report(report, format_report(report), ok=report.result == "Clean", as_json=as_json)

@@ -153,6 +153,11 @@ def check(
 
     The copy is taken from the database. If that is out of reach, or the store is another database's, it is restored
     from the newest backup. With neither, it is empty. Exits with 1 if a migration fails or loses data.
+
+    \b
+    Examples:
+      matriarch migrate check
+      matriarch migrate check --tool sql --migrations drizzle
     """
     from matriarch.cli.standalone import migration_check
     from matriarch.cli.standalone.migration_command import confirm_rehearsal
@@ -218,6 +223,12 @@ def deploy(
     """Back up the database, rehearse the pending migrations if they may change data, and apply them.
 
     Needs a store or --no-backup.
+
+    \b
+    Examples:
+      matriarch migrate deploy
+      matriarch migrate deploy --allow-destructive 3_cleanup:guest.note --yes
+      matriarch migrate deploy --tool command -- alembic upgrade head
     """
     from matriarch.settings.project import Project
 

@@ -10,10 +10,15 @@ import typer
 from matriarch.cli.commands.migrate import ToolName
 from matriarch.cli.options import Json, wants_json
 from matriarch.cli.terminal import usage
+from matriarch.common.console import note, printable
+from matriarch.common.database_url import is_sqlite_url
+from matriarch.settings.project import Project
 
 
 def move(
-    source: Annotated[str, typer.Option("--url", help="The SQLite database, such as file:./dev.db.")],
+    url: Annotated[
+        str | None, typer.Option("--url", help="The SQLite database, such as file:./dev.db. Defaults to the project's.")
+    ] = None,
     to: Annotated[
         str | None,
         typer.Option("--to", envvar="DATABASE_URL", help="postgresql:// URL of the target, as the tables' owner."),
@@ -81,6 +86,7 @@ def move(
     from matriarch.cli.standalone import move as standalone
     from matriarch.move.options import Options
 
+    source = url or _project_file()
     if migrations is not None and (create_schema or print_schema):
         usage("The schema comes either from --migrations or from the SQLite file. Remove one of the options.")
     options = Options(
@@ -104,3 +110,12 @@ def move(
         standalone.move(
             source, to, options, migrations=migrations, tool=tool, report=report, as_json=wants_json(output)
         )
+
+
+def _project_file() -> str:
+    project = Project.find()
+    database = project.saved_database() if project.is_initialized else None
+    if database is None or not is_sqlite_url(database.url):
+        usage("Name the SQLite database with --url, or run this in a project that uses it.")
+    note(printable(f"moving the database {database.address} from {database.file}"))
+    return database.url

@@ -25,6 +25,11 @@ def serve(
 
     It listens only on localhost. The routes for backups, health, migrations and replication need no token. For the
     others, use --token-file. `matriarch dashboard` opens the dashboard.
+
+    \b
+    Examples:
+      matriarch serve --continuous
+      matriarch serve --systemd | sudo tee /etc/systemd/system/matriarch.service
     """
     if systemd:
         from matriarch.cli.serve.systemd import project_unit

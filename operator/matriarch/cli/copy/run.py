@@ -104,6 +104,8 @@ def _read_script(file: Path, *, for_sqlite: bool) -> ScrubScript:
         usage(f"Cannot read the scrub script {file}: {error.strerror}.")
     except UnicodeError:
         usage(f"The scrub script {file} is not UTF-8 text.")
+    if "\0" in text:
+        usage(f"The scrub script {file} has a NUL character. Save it as UTF-8 text.")
     return ScrubScript.parse(str(file), text, "sqlite" if for_sqlite else "postgresql")
 
 

@@ -13,6 +13,8 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from matriarch.common.errors import Refused
+
 if TYPE_CHECKING:
     from matriarch.cli.kubernetes.pod_client import PodClient
 
@@ -24,6 +26,8 @@ class KubeconfigChoice:
     file: str | None = None
     context: str | None = None
     namespace: str | None = None
+    command: str = ""
+    argument: str | None = None  # the word that was read as the name of a resource
 
 
 _choice: ContextVar[KubeconfigChoice] = ContextVar("kubeconfig choice")
@@ -48,7 +52,15 @@ async def connect(context: str | None = None) -> AsyncIterator[PodClient]:
     from matriarch.cli.kubernetes.pod_client import PodClient
 
     choice = chosen()
-    kube = PodClient.connect(kubeconfig=choice.file, context=context or choice.context)
+    try:
+        kube = PodClient.connect(kubeconfig=choice.file, context=context or choice.context)
+    except Refused as error:
+        has_chosen_kubernetes = choice.file or choice.context or choice.namespace
+        if error.reason != "NoKubeconfig" or choice.argument is None or has_chosen_kubernetes:
+            raise
+        from matriarch.cli.stray_words import advise
+
+        raise Refused(f"{advise(choice.command, choice.argument)} {error}", reason=error.reason) from None
     try:
         yield kube
     finally:

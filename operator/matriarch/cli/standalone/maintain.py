@@ -24,6 +24,7 @@ from matriarch.maintenance.postgresql import APPLICATION_NAME, PostgresDatabase
 from matriarch.maintenance.runner import Database, Runner
 from matriarch.maintenance.sqlite import SqliteDatabase
 from matriarch.reports.insights import Finding, Severity
+from matriarch.settings.project import DatabaseChoice
 from matriarch.sql import server as postgresql
 from matriarch.sql.sessions import Connection
 
@@ -43,6 +44,7 @@ class Options:
     timeout: float
     store: str | None
     endpoint: str | None
+    uses_configured_stores: bool = False
 
 
 def maintain_database(url: str, options: Options) -> RunReport:
@@ -98,7 +100,10 @@ async def _health(url: str, options: Options) -> TaskResult:
     """Check the replication and the backups as `matriarch doctor` does."""
     result = TaskResult("health")
     areas: tuple[Area, ...] = ("replication", "backups")
-    diagnosis = await diagnose(Subject(url, options.store, options.endpoint, None, "prisma"), areas)
+    uses_stores = options.uses_configured_stores
+    databases = tuple(DatabaseChoice(url).names) if uses_stores else ()
+    subject = Subject(url, options.store, options.endpoint, None, "prisma", uses_stores, databases)
+    diagnosis = await diagnose(subject, areas)
     for area, checks in diagnosis.checks.items():
         for check in checks:
             if check.result in ("fail", "warn"):

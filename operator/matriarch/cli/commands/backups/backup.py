@@ -27,6 +27,12 @@ def backup(context: typer.Context, options: BackupOptions) -> None:
 
     After `matriarch init`, it needs no options and writes to every configured store. Otherwise give NAME for a cluster
     in Kubernetes, or --url and --store.
+
+    \b
+    Examples:
+      matriarch backup
+      matriarch backup orders --method physical
+      matriarch backup --url file:./shop.db --store s3://acme/backups --key-file backup.key
     """
     project = Project.find()
     is_cluster = options.name is not None or (options.namespace is not None and options.store is None)
@@ -155,7 +161,13 @@ def _check_method(context: typer.Context, options: BackupOptions, url: str | Non
 
 
 def backups(context: typer.Context, options: CatalogOptions, name: Name = None, namespace: Namespace = None) -> None:
-    """List the backups of your project, a cluster (NAME) or a store (--store)."""
+    """List the backups of your project, a cluster (NAME) or a store (--store).
+
+    \b
+    Examples:
+      matriarch backups
+      matriarch backups orders
+    """
     modes.check_name(name, "--store")
     if (name is None) == (options.store is None) and (name or namespace or not Project.find().has_store):
         usage(f"Specify either NAME, for a cluster in Kubernetes, or --store. {OR_INIT}")

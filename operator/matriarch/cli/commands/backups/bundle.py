@@ -51,8 +51,10 @@ def make_bundle(options: StoreOptions, out: Path, passphrase: str | None, recipi
     if len(access.keys) != 1:
         raise Refused("A bundle holds one key. Specify exactly one with --key-file.", reason=Reason.KEY_MISSING)
     (key,) = access.keys
+    access.spec = next((spec for spec in access.specs if spec.bucket), access.spec)  # It outlives the machine.
+    endpoint = getattr(access.spec.bucket, "endpoint", None) or options.endpoint
     store = access.call(access.open_generations, "inspecting the store")[0]
-    known = access.call(lambda: _read_bundle_info(store, options.endpoint), "reading manifests")
+    known = access.call(lambda: _read_bundle_info(store, endpoint), "reading manifests")
     others = bundle.backups_without_slot(known.manifests, key)
     _write(out, bundle.make(known, key, _seal_key(key, passphrase, recipient)))
     show(f"{out}: key {key.label}")

@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from matriarch.cli.options import Endpoint, Json, KeyFile, RequiredStore, RequiredStoreOptions, StoreOptions
+from matriarch.cli.options import CatalogOptions, Endpoint, Json, KeyFile, Store, StoreOptions
 from matriarch.cli.terminal import usage
 from matriarch.cli.tree import App
 from matriarch.settings.store_syntax import STORE_URL_HELP
@@ -18,7 +18,7 @@ keys_app = App("Manage the encryption keys of backups and archived WAL.")
 
 
 @keys_app.command("list")
-def keys_list(store: RequiredStore, endpoint: Endpoint = None, output: Json = "text") -> None:
+def keys_list(store: Store = None, endpoint: Endpoint = None, output: Json = "text") -> None:
     """List the keys that decrypt each backup and the WAL archive.
 
     Shows the key IDs for each backup and for each data key of the archive.
@@ -30,13 +30,14 @@ def keys_list(store: RequiredStore, endpoint: Endpoint = None, output: Json = "t
 
 @keys_app.command("rotate")
 def keys_rotate(
-    options: RequiredStoreOptions,
+    options: CatalogOptions,
     new_key: Annotated[Path, typer.Option("--new-key", help="File with the new key.")],
     retire: Annotated[bool, typer.Option("--dry-run", help="Only report what still needs another key.")] = False,
 ) -> None:
     """Let a new key decrypt everything that the old key can.
 
-    Give the old key with --key-file. No backup is rewritten, and the command is safe to repeat.
+    In a project, it uses the project's key and stores. Otherwise give --store, and the old key with --key-file. No
+    backup is rewritten, and the command is safe to repeat.
     """
     from matriarch.cli.standalone.backups import key_rotation
 
@@ -60,7 +61,12 @@ def keys_make(
 @keys_app.command("bundle")
 def keys_bundle(
     out: Annotated[Path, typer.Argument(help="File to create.", show_default=False)],
-    store: Annotated[str, typer.Option("--store", help=f"One cluster's {STORE_URL_HELP}, or directory.")],
+    store: Annotated[
+        str | None,
+        typer.Option(
+            "--store", help=f"One cluster's {STORE_URL_HELP}, or directory. Defaults to the project's bucket."
+        ),
+    ] = None,
     endpoint: Endpoint = None,
     key_file: KeyFile = None,
     recipient: Annotated[

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -62,6 +63,13 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
     with --to for a logical or SQLite backup, or --to-directory for a physical one.
 
     With --table and --into-schema, tables of any backup are copied into the running database of NAME or --to.
+
+    \b
+    Examples:
+      matriarch restore
+      matriarch restore backup-2026-03-01-0200
+      matriarch restore --target-time '10 minutes ago' --to file:./copy.db
+      matriarch restore orders --backup latest --as orders-copy
     """
     parse_rate(options.max_rate)
     modes.check_name(options.name, "--to")
@@ -69,6 +77,8 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
         time = parse_time_option(options.target_time, datetime.now(UTC), "--target-time", keep_zone=True)
         options = replace(options, target_time=time.isoformat())
     project = Project.find()
+    if options.name and _is_backup_name(context, options) and (options.store or project.has_store):
+        options = replace(options, name=None, backup_id=options.name)
     is_local = options.store is not None or (options.name is None and project.has_store)
     is_project = options.to is None  # The destination, if there is one, comes from the settings.
     if is_local and options.name is None:
@@ -82,6 +92,12 @@ def restore(context: typer.Context, options: RestoreOptions) -> None:
         _restore_in_kubernetes(context, options)
     else:
         _restore_from_store(context, options, is_project=is_project)
+
+
+def _is_backup_name(context: typer.Context, options: RestoreOptions) -> bool:
+    """A cluster's name comes with --backup or --table, so `restore BACKUP` cannot mean a cluster."""
+    names_cluster = modes.given(context, "backup_id") or bool(options.table)
+    return not names_cluster and re.match(r"latest$|backup-\d{4}-", options.name or "") is not None
 
 
 def _with_settings(project: Project, options: RestoreOptions) -> RestoreOptions:
@@ -199,6 +215,11 @@ def drill(context: typer.Context, options: DrillOptions) -> None:
     The drill checks and times the restore of a schedule's newest good backup, or of a backup in a store. With --store
     it runs locally; a PostgreSQL backup then needs the PostgreSQL binaries. Exits with 1 if
     the drill fails.
+
+    \b
+    Examples:
+      matriarch drill --query 'SELECT count(*) > 0 FROM orders'
+      matriarch drill orders-nightly
     """
     from matriarch.cli.commands.backups import drill as drills
 

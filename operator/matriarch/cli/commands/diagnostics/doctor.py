@@ -43,6 +43,11 @@ def doctor(
     """Diagnose migrations, backups, replication and performance, and show the next step for each problem.
 
     Exits with 1 if a check fails.
+
+    \b
+    Examples:
+      matriarch doctor
+      matriarch doctor backups orders
     """
     import msgspec
 

@@ -106,5 +106,5 @@ def _warn_without_native_reader() -> None:
     if NATIVE is None:
         warn(
             "This installation lacks the C library of the image, so large tables are not read in parallel. "
-            "The backup is complete all the same. See docs/cluster/install.md."
+            "The backup is complete all the same. See docs/local/install.md."
         )

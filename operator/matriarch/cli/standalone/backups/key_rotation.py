@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive import key_rotation
@@ -12,14 +13,16 @@ from matriarch.cli.standalone.context import StoreAccess
 from matriarch.cli.terminal import Exit, show, show_json
 from matriarch.common.console import note
 from matriarch.repository.crypto.keys import Kek, PassphraseKey
+from matriarch.repository.spec import StoreSpec
+from matriarch.settings.stores import address
 
 
 def show_keys(options: StoreOptions) -> None:
-    access = StoreAccess(options)
-    stores = access.call(access.open_generations, "inspecting the store")
-    data_keys = access.call(
-        lambda: [key for store in stores for key in key_rotation.list_data_keys(store)], "reading headers"
-    )
+    specs = StoreAccess(options).specs
+    data_keys = []
+    for spec in specs:
+        found = _read_data_keys(options, spec)
+        data_keys += [replace(key, what=f"{address(spec)}: {key.what}") for key in found] if specs[1:] else found
     if options.as_json:
         show_json(
             [
@@ -46,9 +49,23 @@ def show_keys(options: StoreOptions) -> None:
         raise SystemExit(Exit.DEGRADED)
 
 
+def _read_data_keys(options: StoreOptions, spec: StoreSpec) -> list[key_rotation.DataKeyEntry]:
+    access = StoreAccess(options)
+    access.spec = spec
+    stores = access.call(access.open_generations, "inspecting the store")
+    return access.call(
+        lambda: [key for store in stores for key in key_rotation.list_data_keys(store)], "reading headers"
+    )
+
+
 def rotate(options: StoreOptions, new_key: Path, *, retire: bool) -> None:
     new = Kek.read(new_key)
-    access = StoreAccess(options)
+    StoreAccess(options).in_each_store(
+        lambda access: _rotate_store(access, new, retire=retire, as_json=options.as_json)
+    )
+
+
+def _rotate_store(access: StoreAccess, new: Kek, *, retire: bool, as_json: bool) -> None:
     count = 0
 
     def progress() -> None:
@@ -62,7 +79,7 @@ def rotate(options: StoreOptions, new_key: Path, *, retire: bool) -> None:
         )
         entries += terminal.run(work, line=lambda: f"{count} data keys")
     unopened = [entry for entry in entries if entry.error]
-    if options.as_json:
+    if as_json:
         show_json(
             {
                 "newKey": new.label,
