@@ -111,6 +111,7 @@ def test_a_login_that_cannot_copy_the_database_gets_the_backup(postgresql, serve
         ("DROP INDEX guest_mail; CREATE UNIQUE INDEX wider ON guest (mail, note)", None),
         ("DROP INDEX guest_mail; UPDATE guest SET mail = 'same'", "DestructiveMigration"),
         ("-- matriarch: allow-destructive guest.note\nALTER TABLE guest DROP note", None),
+        ("-- matriarch: allow-destructive guest.note -- unused since v2\nALTER TABLE guest DROP note", None),
     ],
 )
 def test_a_check_and_a_deploy_agree(sqlite, sql, reason):

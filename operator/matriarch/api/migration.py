@@ -336,7 +336,7 @@ class MigrationStatus(Status):
     verified_lossless: Annotated[list[str], Field(max_length=1000, json_schema_extra=LIST_ATOMIC)] | None = None
     """The objects that the deploy may drop, because the rehearsal found that no data is lost with them."""
     deployed: Timings | None = None
-    """The migrations that the run applied. Of many, the slowest are listed."""
+    """The migrations that the run applied. Of many, the newest are listed."""
     deploy_history: (
         Annotated[list[DeployedMigration], Field(max_length=MAX_DEPLOY_HISTORY, json_schema_extra=LIST_ATOMIC)] | None
     ) = None

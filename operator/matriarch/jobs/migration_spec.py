@@ -98,8 +98,11 @@ class MigrationResult(Record, kw_only=True):
     verified_lossless: tuple[str, ...] = ()  # allowances for the deploy
 
 
-def shortened(result: MigrationResult) -> MigrationResult:
-    """Drop the least important quarter of the list that takes the most space. Return `result` if all are empty."""
+def shortened(result: MigrationResult, *, is_rehearsal: bool) -> MigrationResult:
+    """Drop the least important quarter of the list that takes the most space. Return `result` if all are empty.
+
+    A deploy keeps its newest migrations, because they become the Migration's `deployHistory`.
+    """
     history = result.history
     lists = {name: getattr(result, name) for name in ("findings", "timings", "invalid_indexes")}
     if history is not None:
@@ -111,6 +114,8 @@ def shortened(result: MigrationResult) -> MigrationResult:
         lists = {"verified_lossless": result.verified_lossless}
     name, entries = max(lists.items(), key=lambda item: len(repr(item[1])))
     ranked = sorted(range(len(entries)), key=lambda index: _importance(entries[index]), reverse=True)
+    if name == "timings" and not is_rehearsal:
+        ranked.sort(reverse=True)
     fewer: Any = tuple(entries[index] for index in sorted(ranked[: len(entries) * 3 // 4]))
     if history is not None and hasattr(history, name):
         return replace(result, history=replace(history, **{name: fewer}))

@@ -242,7 +242,10 @@ class Result(Record, kw_only=True):
                 return text
             if result.warnings:
                 result = dataclasses.replace(result, warnings=result.warnings[:-1])
-            elif result.migration is not None and (fewer := shortened(result.migration)) != result.migration:
+            elif (
+                result.migration is not None
+                and (fewer := shortened(result.migration, is_rehearsal=self.task == "rehearse")) != result.migration
+            ):
                 result = dataclasses.replace(result, migration=fewer)
             elif len(result.message) > 500:
                 result = dataclasses.replace(result, message=result.message[:499] + "…")

@@ -4,7 +4,7 @@ The entry `NAME` allows every loss of that migration. `NAME:OBJECT` allows the l
 part of a table, such as `account.staff`. A table does not stand for its columns.
 
 A file allows its own loss with the comment `-- matriarch: allow-destructive OBJECT`. That form always names an object,
-so that the reviewer of the file sees what is lost.
+so that the reviewer of the file sees what is lost. A reason may follow after another `--`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from matriarch.migrations.source import MigrationFile
 from matriarch.migrations.source.comments import find_comments
 
-_ALLOWING_COMMENT = re.compile(r"--\s*matriarch:\s*allow-destructive\s+(?P<object>\S.*)")
+_ALLOWING_COMMENT = re.compile(r"--\s*matriarch:\s*allow-destructive\s+(?P<object>\S.*?)(\s+--.*)?$")
 
 
 @dataclass(frozen=True, slots=True)

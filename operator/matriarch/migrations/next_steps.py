@@ -19,7 +19,8 @@ ALLOW_MISSING = NextStep(
 ACCEPT_MISSING = NextStep(
     command="If they were squashed or removed on purpose, record that with `matriarch migrate resolve --accept-missing "
     "'*'`.",
-    resource=f"If they were squashed or removed on purpose, set the annotation {RESOLVE}=accept-missing/*.",
+    resource=f"If they were squashed or removed on purpose, set the annotation {RESOLVE}=accept-missing/*, "
+    "after removing it if it has that value.",
 )
 ADOPT = NextStep(
     command="Run `matriarch migrate adopt`, so that nothing runs twice.",
@@ -50,7 +51,8 @@ def accept_edit_step(name: str) -> NextStep:
     return NextStep(
         command="If an edit was intended and need not run here, record that with `matriarch migrate resolve "
         f"--accept-edit {shlex.quote(name)}`.",
-        resource=f"If an edit was intended and need not run here, set the annotation {RESOLVE}=accept-edit/{name}.",
+        resource=f"If an edit was intended and need not run here, set the annotation {RESOLVE}=accept-edit/{name}, "
+        "after removing it if it has that value.",
     )
 
 

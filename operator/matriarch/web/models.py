@@ -150,7 +150,7 @@ class MigrationRun(TypedDict):
     findings: list[StatementFinding]
     warnings: list[str]
     rehearsal: Annotated[list[RehearsedMigration], "Of many, those that lost data and the slowest."]
-    deployed: Annotated[list[MigrationTiming], "Of many, the slowest."]
+    deployed: Annotated[list[MigrationTiming], "Of many, the newest."]
 
 
 class DeployedMigration(TypedDict):

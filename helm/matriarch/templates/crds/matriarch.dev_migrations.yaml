@@ -674,7 +674,7 @@ spec:
                   items:
                     type: string
                 deployed:
-                  description: The migrations that the run applied. Of many, the slowest are listed.
+                  description: The migrations that the run applied. Of many, the newest are listed.
                   maxItems: 100
                   type: array
                   x-kubernetes-list-type: atomic
