@@ -7,7 +7,7 @@ write it before their own status: a controller that stops in between reads the s
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from matriarch.api.backup.spec import Backup
 from matriarch.common.text_limits import MAX_STATUS_TEXT
@@ -34,6 +34,12 @@ def has_lost_objects(backup: BackupRecord) -> bool:
     return (backup.failure_mark or "").startswith((f"{_FROM_STORE} (Missing)", f"{_FROM_STORE} (Incomplete)"))
 
 
+def is_damaged_in_store(backup: BackupRecord) -> bool:
+    """Return whether the store check has found it with a defect. One that is gone is a loss, or was deleted."""
+    mark = backup.failure_mark or ""
+    return mark.startswith(_FROM_STORE) and not mark.startswith(f"{_FROM_STORE} (Missing)")
+
+
 async def record_attempt(env: Env, namespace: str, file: str | None, report: Result | None, attempt: str) -> None:
     """Apply the result of a Job that read the backup named `file` in its store. `attempt` starts a sentence.
 
@@ -54,16 +60,27 @@ async def record_attempt(env: Env, namespace: str, file: str | None, report: Res
             await _annotate(env, affected, message[:MAX_STATUS_TEXT])
 
 
-async def record_inspection(env: Env, backups: Iterable[BackupRecord], report: Result | None) -> None:
-    """Apply a maintenance Job's findings to the Backups in its store. It clears only the marks that it has set."""
+async def record_inspection(
+    env: Env, backups: Iterable[BackupRecord], report: Result | None, sought: Collection[str]
+) -> None:
+    """Apply a maintenance Job's findings to the Backups in its store. It changes only the marks that it has set.
+
+    `sought` has the IDs that the Job looked for. It says nothing about the others, such as those of an accepted loss.
+    """
     if report is None or report.tend is None or (defects := report.tend.defects) is None:
         return
     is_complete = len(defects) < MAX_DEFECTS and not report.tend.lost
+    if report.tend.lost and not report.tend.backups:  # The result has space for only the newest defects.
+        defects = dict.fromkeys(sought, "Missing") | defects
     for backup in backups:
         mark = backup.failure_mark
-        if (kind := defects.get(backup.id)) and mark is None:
-            await _annotate(env, [backup], f"{_FROM_STORE} ({kind}). `matriarch backups --store` describes it.")
-        elif not kind and is_complete and (mark or "").startswith(_FROM_STORE):
+        if mark is not None and not mark.startswith(_FROM_STORE):
+            continue
+        if kind := defects.get(backup.id):
+            found = f"{_FROM_STORE} ({kind}). `matriarch backups --store` describes it."
+            if found != mark:
+                await _annotate(env, [backup], found)
+        elif mark is not None and is_complete and backup.id in sought:
             await _annotate(env, [backup], None)
 
 

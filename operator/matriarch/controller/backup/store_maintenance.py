@@ -103,7 +103,7 @@ async def _maintain_store(
         )
         names = {backup.metadata.name for backup in backups}
         resources = [b for b in context.records if b.name in names]
-        await record_inspection(env, resources, job_status.report)
+        await record_inspection(env, resources, job_status.report, _sought_ids(entry, backups))
         await record_missing_keys(env, context.namespace, location, resources, job_status.report)
         await clean_up(env, job_status)
         has_other = backup_store.has_delete_credentials(location)
@@ -132,6 +132,12 @@ async def _maintain_store(
             entry["startedAt"] = rfc3339(context.now)
             return store_status.failed(entry, problem, context.now, no_access=bool(for_restores))
     return await _start(env, context, location, entry, backups, may_delete=not (is_urgent and _busy(context)))
+
+
+def _sought_ids(entry: Mapping[str, Any], backups: list[Backup]) -> set[str]:
+    """Return the IDs of the backups that the running check expects."""
+    earlier = [backup for backup in backups if (backup.status.finished_at or "") < entry["startedAt"]]
+    return {manifest.id for manifest in expected(entry, earlier, None).backups}
 
 
 def _has_backup_since_check(entry: Mapping[str, Any], backups: list[Backup]) -> bool:

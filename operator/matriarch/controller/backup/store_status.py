@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 from matriarch.api.backup.schedule import BackupScheduleSpec
 from matriarch.api.cluster.defaults import RETENTION_DAYS, retention
+from matriarch.common.plural import counted
 from matriarch.common.progress import size
 from matriarch.common.text_limits import MAX_CONDITION_MESSAGE, MAX_SHORT_TEXT, MAX_STATUS_TEXT
 from matriarch.controller.backup import archive_bases
 from matriarch.controller.backup.context import BackupContext
+from matriarch.controller.backup.restorability import is_damaged_in_store
 from matriarch.controller.jobs.status import JobStatus
 from matriarch.controller.schedule.cron import kept_days
+from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.backup.retention import MIN_DAYS
 from matriarch.decide.backup.store_maintenance import Expiry, expiry_verdict, shows_no_access
 from matriarch.decide.condition_types import ConditionType
@@ -134,7 +137,7 @@ def _gap(gap: result.GapResult) -> dict[str, Any]:
 def conditions(context: BackupContext, stores: list[dict[str, Any]]) -> list[Condition]:
     store_conditions = []
     if stores:
-        store_conditions.append(_intact_condition(context.name, stores))
+        store_conditions.append(_intact_condition(context.name, stores, _earlier_damage(context)))
     archive = context.archive
     if archive is not None:
         entry = next((e for e in stores if e["name"] == archive.name), {})
@@ -203,7 +206,16 @@ def _outcome(wal: Mapping[str, Any]) -> str:
     return f"{wal['goingFiles']} files ({size(wal.get('goingBytes') or 0)}) are no longer needed{when}; {kept}"
 
 
-def _intact_condition(cluster: str, stores: list[dict[str, Any]]) -> Condition:
+def _earlier_damage(context: BackupContext) -> list[BackupRecord]:
+    """Return the recent damaged Backups that a good one has followed. BackupHealthy reports the others."""
+    newest_good = max((b.finished_at for b in context.own if b.is_good and b.finished_at), default=None)
+    if newest_good is None:
+        return []
+    since = context.now - timedelta(days=RETENTION_DAYS)
+    return [b for b in context.own if is_damaged_in_store(b) and b.finished_at and since < b.finished_at < newest_good]
+
+
+def _intact_condition(cluster: str, stores: list[dict[str, Any]], damaged: list[BackupRecord]) -> Condition:
     for entry in stores:
         if entry.get("lost"):
             more = f" And {len(entry['lost']) - 1} more." if len(entry["lost"]) > 1 else ""
@@ -214,6 +226,12 @@ def _intact_condition(cluster: str, stores: list[dict[str, Any]]) -> Condition:
                 f"kubectl annotate dbc {cluster} --overwrite {ACCEPT}={entry['name']}@{entry['lostSince']}"
             )
             return Condition(ConditionType.STORE_INTACT, "False", "BackupsLost", message[:MAX_CONDITION_MESSAGE])
+    if damaged:
+        first = damaged[0]
+        message = (
+            f"{counted(len(damaged), 'earlier backup')} cannot be restored. Backup {first.name}: {first.failure_mark}"
+        )
+        return Condition(ConditionType.STORE_INTACT, "False", "EarlierBackupDamaged", message[:MAX_CONDITION_MESSAGE])
     for entry in stores:
         if entry.get("failures"):
             message = f"Store {entry['name']} could not be checked: {entry.get('error', '')}"

@@ -146,6 +146,8 @@ def member_backup_fault(members: Iterable[Manifest]) -> Condition | None:
     for member in members:
         conditions = [condition for condition in conditions_of(member) if condition.type in _MEMBER_BACKUP_TYPES]
         for problem in find_problems(conditions):
+            if problem.reason == "EarlierBackupDamaged":  # A good backup has followed, so the member is protected.
+                continue
             message = f"Member {member['metadata']['name']}: {problem.message}"
             return Condition(ConditionType.BACKUP_HEALTHY, "False", "MemberUnprotected", message)
     return None

@@ -204,6 +204,7 @@ _OTHER_STEPS: Mapping[str, str] = {
 CLUSTER_STEPS: Mapping[str, str] = {
     "WalGap": "Wait for the base backup that the operator takes, or run `matriarch backup{name} --method physical`.",
     "NotConnected": "Read the events of its Pod, and the instance's log.",
+    "EarlierBackupDamaged": "Check the store with `matriarch verify --store STORE`. Then delete that Backup.",
     "OnlyLocal": "Add a bucket to spec.backup.stores.",
 }
 """By reason, the next steps that differ in Kubernetes."""
