@@ -3,7 +3,7 @@
 from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.objects import rfc3339
 from tests.apiserver.backup_world import World, status_and_reason
-from tests.apiserver.jobs.test_store_maintenance import (
+from tests.apiserver.jobs.store_checks import (
     DAY,
     backed_up,
     create_archiving_cluster,

@@ -150,7 +150,7 @@ def _apply_rules(backups: Iterable[BackupFact], policy: RetentionPolicy, now: da
         *_keep_newest(newest_first, counted, policy),
         *_keep_protected(newest_first, good, policy, now),
         *_keep_by_age(ours, counted, policy.days, now),
-        *((backup, f"among the last {policy.count}") for backup in counted[: policy.count or 0]),
+        *_keep_by_count(ours, counted, policy.count),
         *_keep_doubtful(good, counted, _longest_retention(policy), now),
         *_keep_last_with_data(good, _longest_retention(policy), now),
     ]
@@ -211,6 +211,17 @@ def _keep_by_age(ours: list[BackupFact], counted: list[BackupFact], days: int | 
     for backup in list(_newest_of_each(counted, _day).values())[:min_days]:
         if now - backup.finished > timedelta(days=days):
             yield backup, f"from the last {min_days} days with a backup"
+
+
+def _keep_by_count(ours: list[BackupFact], counted: list[BackupFact], count: int | None) -> _Kept:
+    """A damaged backup stays, and so stays reported, until `count` good ones have followed it."""
+    if not count:
+        return
+    for backup in counted[:count]:
+        yield backup, f"among the last {count}"
+    for backup in ours:
+        if not backup.good and (len(counted) < count or backup.finished > counted[count - 1].finished):
+            yield backup, f"damaged, and not yet followed by {count} good ones"
 
 
 def _keep_doubtful(good: list[BackupFact], counted: list[BackupFact], max_age: timedelta, now: datetime) -> _Kept:

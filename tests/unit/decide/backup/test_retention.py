@@ -79,8 +79,14 @@ LAST_THREE_NIGHTS = [backup(f"night{n}", n) for n in range(3)]
         pytest.param(
             [backup("a", 1), backup("bad", 2, good=False), backup("c", 3)],
             RetentionPolicy(count=2),
+            (),
+            id="only good ones are counted, and a damaged one among them stays",
+        ),
+        pytest.param(
+            [backup("a", 1), backup("b", 2), backup("bad", 3, good=False)],
+            RetentionPolicy(count=2),
             ("bad",),
-            id="only good ones are counted",
+            id="a damaged one expires after the last two",
         ),
         pytest.param(
             [backup("a", 2), backup("b", 3), backup("c", 35), backup("d", 36)],
