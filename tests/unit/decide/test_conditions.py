@@ -13,7 +13,7 @@ from matriarch.controller.cluster import facts as cluster_facts
 from matriarch.controller.cluster.status import OWN_CONDITIONS
 from matriarch.decide.cluster.assessment import LOST_AFTER, STALLED_AFTER, assess
 from matriarch.decide.cluster.conditions import cluster_conditions
-from matriarch.decide.cluster.facts import Archive, ClusterSnapshot, Pod, ReplicaFault, SavedState
+from matriarch.decide.cluster.facts import Archive, ClusterSnapshot, Pod, ReplicaFault, SavedState, Switchover
 from matriarch.decide.cluster.volume_growth import size_text, with_rejected_expansion
 from matriarch.decide.conditions import Condition, conditions, readiness_conditions
 from matriarch.decide.ha.lease import Loss
@@ -539,3 +539,17 @@ def test_primary_lost_in_mode_alone_is_reported_missing_then_stalled() -> None:
     ):
         verdict = assess(without_primary, replace(cluster.memory, down_since=cluster.now - age), None, cluster.now)
         assert (verdict.readiness, verdict.reason) == (readiness, reason)
+
+
+@pytest.mark.parametrize(
+    ("target", "seconds", "reason"),
+    [("orders-1", 0, "SwitchingOver"), ("orders-1", 11, "DoorClosed"), ("orders-2", 0, "DoorClosed")],
+)
+def test_a_switchover_is_no_outage_until_its_target_could_admit_clients(target: str, seconds: int, reason: str) -> None:
+    cluster = ready(3)
+    facts = cluster.facts()
+    closed = tuple(replace(i, agent=replace(i.agent, gate_open=False)) for i in facts.instances)
+    finished = cluster.now - timedelta(seconds=seconds)
+    memory = replace(cluster.memory, switchover=Switchover(target, "done", finished, "annotation", "", finished))
+
+    assert assess(replace(facts, instances=closed), memory, None, cluster.now).reason == reason

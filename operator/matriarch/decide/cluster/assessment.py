@@ -26,6 +26,8 @@ STARTUP_GRACE = timedelta(minutes=1)
 
 STREAMING_GRACE = timedelta(minutes=1)
 """A replica whose Pod was replaced streams again within this time."""
+OPENING_GRACE = timedelta(seconds=10)
+"""How long the target of a switchover may keep its gate closed before that counts as an outage."""
 
 
 def assess(facts: ClusterSnapshot, memory: SavedState, under_way: Verdict | None, now: datetime) -> Verdict:
@@ -59,8 +61,18 @@ def _outage(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdic
     """Explain why no primary serves. A full volume is reported instead of the restarts that it causes."""
     outage = _not_serving(facts, memory, now)
     if outage.readiness is Readiness.WORKING and outage.reason in ("Starting", "DoorClosed", "FailingOver"):
-        return writes_stopped(facts) or outage
+        return writes_stopped(facts) or _end_of_switchover(facts, memory, now) or outage
     return outage
+
+
+def _end_of_switchover(facts: ClusterSnapshot, memory: SavedState, now: datetime) -> Verdict | None:
+    """A switchover is done once the Lease names its target, which admits clients a moment later."""
+    last = memory.switchover
+    if last is None or last.state != "done" or last.to != facts.holder or last.finished is None:
+        return None
+    if now - last.finished > OPENING_GRACE:
+        return None
+    return Verdict.working("SwitchingOver", f"Switching over to {last.to}.")
 
 
 def _scaling_down(facts: ClusterSnapshot, lease: LeaseState) -> Verdict | None:
