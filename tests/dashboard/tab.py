@@ -112,7 +112,8 @@ async def open_tab(browser: Browser, url: str) -> AsyncIterator[Tab]:
     def record(message: ConsoleMessage) -> None:
         # Chromium logs each failed API call, and the tests cause those on purpose. It also logs violations of the CSP.
         is_api_failure = message.text.startswith("Failed to load resource") and "/api/" in message.location["url"]
-        if message.type in ("error", "warning") and not is_api_failure:
+        is_sign_in = "status of 401" in message.text and message.location["url"].partition("#")[0].endswith("/")
+        if message.type in ("error", "warning") and not (is_api_failure or is_sign_in):
             errors.append(message.text)
 
     page.on("console", record)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import http.client
 import json
 import signal
@@ -34,7 +35,12 @@ class Client:
         self.token = token
 
     def with_token(self, token: str | None) -> Client:
-        return Client(self.port, self.log, token)
+        other = copy.copy(self)
+        other.token = token
+        return other
+
+    def connect(self) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection("localhost", self.port, timeout=PATIENCE)
 
     @property
     def output(self) -> str:
@@ -44,7 +50,7 @@ class Client:
         all_headers = {"Content-Type": "application/json"} | {name.replace("_", "-"): v for name, v in headers.items()}
         if self.token is not None:
             all_headers["Authorization"] = f"Bearer {self.token}"
-        with closing(http.client.HTTPConnection("localhost", self.port, timeout=PATIENCE)) as connection:
+        with closing(self.connect()) as connection:
             connection.request(
                 method, path, None if body is None else json.dumps(body), all_headers | {"Connection": "close"}
             )

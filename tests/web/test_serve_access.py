@@ -210,3 +210,19 @@ def test_backups_without_a_token_cannot_fill_the_disk(tmp_path, database):
             assert server.get(f"{BACKUPS}?action=health")["healthy"]
     finally:
         subprocess.run(["umount", disk], check=True, timeout=60)
+
+
+def test_a_replaced_token_counts_without_a_restart(tmp_path):
+    with serving(tmp_path, URL, "--public-url", "https://db.example.com") as server:
+        colleague = server.with_token("second-token")
+        (tmp_path / "serve.token").write_text("second-token\n")
+        wait("the new token", lambda: colleague.call("GET", BACKUPS)[0] == 200, timeout=60)
+        assert server.refusal("GET", BACKUPS) == (401, "TokenRequired")
+        (tmp_path / "serve.token").unlink()
+        wait("its withdrawal", lambda: colleague.call("GET", BACKUPS)[0] == 401, timeout=60)
+        assert open_routes(server.with_token(None)) == set()
+
+        # The user of the server still gets in.
+        arguments = command(tmp_path, "dashboard", "--url", URL, "--no-browser")
+        key = subprocess.check_output(**arguments, text=True, timeout=120).strip().partition("?key=")[2]
+        assert server.with_token(key).get(AUDIT)["parts"]

@@ -37,15 +37,14 @@ class Links:
 
 
 class Announcement:
-    def __init__(self, app: web.Application, access: Access) -> None:
+    def __init__(self, access: Access) -> None:
         self._access = access
         self._proof = secrets.token_urlsafe(32)
-        app.router.add_post(LAUNCH_PATH, self._answer)
 
     def save(self, url: str, port: int) -> None:
         last_results.save(url, _RECORD, msgspec.to_builtins(_Record(port, self._access.key, self._proof)))
 
-    async def _answer(self, request: web.Request) -> web.Response:
+    async def answer(self, request: web.Request) -> web.Response:
         self._access.require(request)
         return json_response({"proof": self._proof, "link": self._access.new_launch_link()})
 

@@ -7,8 +7,11 @@ import logging
 import os
 import sys
 import threading
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+
+from aiohttp import web
 
 from matriarch.common.console import note, printable
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
@@ -19,11 +22,11 @@ from matriarch.local.configuration import NO_KEY, Settings
 from matriarch.local.insights import history_path, open_source
 from matriarch.local.stores import create_directory
 from matriarch.reports.health import Assessment
-from matriarch.serve.access import Access
+from matriarch.serve.access import LAUNCH_PATH, Access
 from matriarch.serve.backend import LocalBackend
 from matriarch.serve.database import Database
 from matriarch.serve.discovery import Announcement
-from matriarch.serve.loopback import only_local_callers, serving
+from matriarch.serve.listening import Listening, serving
 from matriarch.serve.schedule import run_schedule
 from matriarch.settings.project import Project
 from matriarch.settings.stores import NO_STORE
@@ -35,22 +38,32 @@ _EXIT_SECONDS = 1.0  # for cleaning up, after the last commits could not be stor
 log = logging.getLogger(__name__)
 
 
-async def serve(settings: Settings, port: int, token: str | None) -> bool:
+async def serve(settings: Settings, listening: Listening, token: Callable[[], str | None] | None) -> bool:
     """Serve until cancelled, which cancels a running backup or restore. Return whether the last commits were stored."""
     for spec in settings.stores:
         create_directory(spec)
     async with local_backend(settings) as backend:
         access = Access(token=token, open_paths=OPEN_ON_LOOPBACK)
-        app = access.application(backend, only_local_callers, waits_for_restores=True)
-        announcement = Announcement(app, access)
-        async with serving(app, port) as bound, backend.continuous.running():
+        announcement = Announcement(access)
+        app = application(backend, access, announcement, listening)
+        async with serving(app, listening) as bound, backend.continuous.running():
             announcement.save(settings.url, bound)
-            _announce(settings, backend, bound, access)
+            _announce_backups(settings, backend)
+            _announce_addresses(settings, backend, replace(listening, port=bound), access)
             with suppress(asyncio.CancelledError):
                 await run_schedule(backend.repository, settings.backups, backend.name)
                 await asyncio.Event().wait()
             is_stored = await _stop(backend)
     return is_stored
+
+
+def application(
+    backend: LocalBackend, access: Access, announcement: Announcement, listening: Listening
+) -> web.Application:
+    """Return every route of the server."""
+    app = access.application(backend, listening, waits_for_restores=True)
+    app.router.add_post(LAUNCH_PATH, announcement.answer)
+    return app
 
 
 async def _stop(backend: LocalBackend) -> bool:
@@ -102,7 +115,7 @@ def _open_database(settings: Settings) -> Database:
     return PostgresDatabase(Server.from_url(url), settings.databases)
 
 
-def _announce(settings: Settings, backend: LocalBackend, port: int, access: Access) -> None:
+def _announce_backups(settings: Settings, backend: LocalBackend) -> None:
     policy = settings.backups
     store = " and ".join(each.address for each in backend.repository.stores)
     if not store:
@@ -113,8 +126,15 @@ def _announce(settings: Settings, backend: LocalBackend, port: int, access: Acce
         note(printable(f"backing up to {store} at {policy.cron} (UTC), for {counted(policy.retention_days, 'day')}"))
     if policy.continuous and not policy.lacks_key:
         note("storing changes continuously")
+
+
+def _announce_addresses(settings: Settings, backend: LocalBackend, listening: Listening, access: Access) -> None:
+    port = listening.port
     note(printable(f"serving {backend.address} at http://localhost:{port}/ (stop with Ctrl-C)"))
-    if sys.stderr.isatty():  # Other users may be able to read a journal or a log file.
+    if listening.is_shared:
+        place = listening.public_url or f"port {port} of {listening.address}"
+        note(printable(f"the dashboard is at {place}; sign in with the token of --token-file"))
+    elif sys.stderr.isatty():  # Other users may be able to read a journal or a log file.
         note(f"the dashboard is at http://localhost:{port}{access.link} (do not share this link)")
     elif settings.is_project and Project.find().is_initialized:
         note("to open the dashboard, run `matriarch dashboard` in the project")

@@ -23,23 +23,29 @@ def serve(
     failed one, and keeps them for BACKUP_RETENTION_DAYS (default 30). With --continuous, it also stores the changes
     every REPLICATION_SYNC_INTERVAL milliseconds (default 30000). Without a store, it takes no backups.
 
-    It listens only on localhost. The routes for backups, health, migrations and replication need no token. For the
-    others, use --token-file. `matriarch dashboard` opens the dashboard.
+    By default, it listens only on localhost, where the routes for backups, health, metrics, migrations and replication
+    need no token. With --listen or --public-url, every route but /healthz needs the token of --token-file.
+    `matriarch dashboard` opens the dashboard.
 
     \b
     Examples:
       matriarch serve --continuous
+      matriarch serve --listen 0.0.0.0 --token-file serve.token --public-url https://db.example.com
       matriarch serve --systemd | sudo tee /etc/systemd/system/matriarch.service
     """
+    from matriarch.serve.listening import Listening
+
+    has_token = options.token_file is not None
+    listening = Listening.parse(options.port, options.listen, options.public_url, has_token=has_token)
     if systemd:
         from matriarch.cli.serve.systemd import project_unit
 
         show(project_unit(options))
         return
     from matriarch.cli.serve import settings
-    from matriarch.cli.serve.token_file import read_token
+    from matriarch.cli.serve.token_file import TokenFile
     from matriarch.serve import server
 
-    token = read_token(options.token_file) if options.token_file is not None else None
-    if not terminal.run(server.serve(settings.read_settings(options), options.port, token)):
+    token = TokenFile(options.token_file).current if options.token_file is not None else None
+    if not terminal.run(server.serve(settings.read_settings(options), listening, token)):
         raise SystemExit(terminal.Exit.DEGRADED)

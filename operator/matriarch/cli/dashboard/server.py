@@ -18,7 +18,7 @@ from matriarch.cli.terminal import show
 from matriarch.common.console import note, printable
 from matriarch.serve.access import Access
 from matriarch.serve.discovery import find_serve
-from matriarch.serve.loopback import only_local_callers, serving
+from matriarch.serve.listening import Listening, serving
 from matriarch.web.backend import Backend
 
 
@@ -59,8 +59,8 @@ def run_local(url: str | None, *, port: int, open_browser: bool) -> None:
 
 
 async def _present(backend: Backend, access: Access, effect: str, *, port: int, open_browser: bool) -> None:
-    app = access.application(backend, only_local_callers)
-    async with serving(app, port) as bound:
+    listening = Listening(port)
+    async with serving(access.application(backend, listening), listening) as bound:
         origin = f"http://127.0.0.1:{bound}"
         show(origin + access.link)
         sys.stdout.flush()

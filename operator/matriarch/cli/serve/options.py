@@ -10,9 +10,7 @@ import typer
 
 from matriarch.cli.options import Endpoint, KeyFile, Store
 
-Port = Annotated[
-    int, typer.Option("--port", min=0, max=65535, help="Port on the loopback interface, or 0 for any free one.")
-]
+Port = Annotated[int, typer.Option("--port", min=0, max=65535, help="Port to listen on, or 0 for any free one.")]
 ProjectUrl = Annotated[
     str | None, typer.Option("--url", help="file:./dev.db or postgresql://…. Defaults to the project's database.")
 ]
@@ -23,6 +21,14 @@ class ServeOptions:
     url: ProjectUrl = None
     store: Store = None
     port: Port = 3001
+    listen: Annotated[
+        str | None,
+        typer.Option(metavar="ADDRESS", help="Also listen on this IP address, or 0.0.0.0 for all. Needs --token-file."),
+    ] = None
+    public_url: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="Address at which a reverse proxy offers the dashboard. Needs --token-file."),
+    ] = None
     token_file: Annotated[
         Path | None,
         typer.Option(metavar="FILE", help="File with a bearer token that opens the dashboard and the whole REST API."),
@@ -34,7 +40,8 @@ class ServeOptions:
         ),
     ] = False
     allow_restore: Annotated[
-        bool, typer.Option("--allow-restore", help="Let every program on this machine restore backups.")
+        bool,
+        typer.Option("--allow-restore", help="Let callers restore backups. On localhost alone, they need no token."),
     ] = False
     allow_cancel: Annotated[
         bool, typer.Option("--allow-cancel", help="Let callers with the key or the token cancel running statements.")

@@ -22,6 +22,8 @@ def project_unit(options: ServeOptions) -> str:
     project = Project.find()
     public = ServeOptions(
         port=options.port,
+        listen=options.listen,
+        public_url=options.public_url,
         token_file=options.token_file,
         continuous=options.continuous,
         allow_restore=options.allow_restore,
@@ -30,7 +32,7 @@ def project_unit(options: ServeOptions) -> str:
     if not project.is_initialized or options != public:
         usage(
             f"The service takes its settings from {PROJECT_FILE}. Run `matriarch init` first, and combine --systemd "
-            "only with --port, --token-file, --continuous, --allow-restore and --allow-cancel."
+            "only with --port, --listen, --public-url, --token-file, --continuous, --allow-restore and --allow-cancel."
         )
     if exported := sorted(name for name in os.environ if name.startswith(("BACKUP_", "DATABASE_URL", "AWS_ACCESS"))):
         warn(f"The service does not get your exported {', '.join(exported)}. See docs/local/settings.md.")
@@ -39,7 +41,11 @@ def project_unit(options: ServeOptions) -> str:
         flags += " --continuous"
     if options.token_file is not None:
         read_token(options.token_file)  # The service would fail to start.
-        flags += f" --token-file {_quote(str(options.token_file.absolute())).replace('$', '$$')}"
+        flags += f" --token-file {_argument(str(options.token_file.absolute()))}"
+    if options.listen is not None:
+        flags += f" --listen {_argument(options.listen)}"
+    if options.public_url is not None:
+        flags += f" --public-url {_argument(options.public_url)}"
     variables = [f"PATH={os.environ.get('PATH', os.defpath)}"]  # for PostgreSQL's programs
     if project.home.is_lasting:  # The service has no XDG_DATA_HOME, and may get another user.
         variables.append(f"{HOME_SETTING}={project.home.path}")
@@ -56,6 +62,10 @@ def project_unit(options: ServeOptions) -> str:
     if database is not None and not is_sqlite_url(database.url):  # The server may run in a container.
         unit = unit.replace(" postgresql.service", " postgresql.service docker.service")
     return unit
+
+
+def _argument(text: str) -> str:
+    return _quote(text).replace("$", "$$")
 
 
 def _quote(text: str) -> str:

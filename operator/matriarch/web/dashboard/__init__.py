@@ -1,6 +1,6 @@
 """Serve the dashboard's static files.
 
-The files hold no data, so they need no token. The page reads everything from the REST API with the user's own token.
+The files hold no data. The page reads everything from the REST API with the user's own token.
 """
 
 from __future__ import annotations
@@ -13,12 +13,18 @@ from aiohttp import web
 
 STATIC = Path(__file__).with_name("static")
 CONTENT_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-CONTENT_SECURITY_POLICY = (
-    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; "
-    "form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
-)
+
+
+def content_security_policy(*, script: str = "'self'", style: str = "'self'", image: str = "'self'") -> str:
+    return (
+        f"default-src 'none'; script-src {script}; style-src {style}; img-src {image}; connect-src 'self'; "
+        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; "
+        "trusted-types 'none'"
+    )
+
+
 HEADERS = {
-    "Content-Security-Policy": CONTENT_SECURITY_POLICY,
+    "Content-Security-Policy": content_security_policy(),
     "Cache-Control": "no-cache",  # revalidate, so that an upgrade never mixes modules of two versions
     "Cross-Origin-Opener-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",
