@@ -117,6 +117,13 @@ class S3Server(S3Compatible):
         client.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
         return access, secret
 
+    def revoke(self, bucket: str, access_key: str) -> None:
+        """Take all permissions from a user. The bucket must have another one."""
+        client = self.client()
+        policy = json.loads(client.get_bucket_policy(Bucket=bucket)["Policy"])
+        policy["Statement"] = [each for each in policy["Statement"] if access_key not in each["Principal"]["AWS"]]
+        client.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
+
     def start(self, timeout: float = 30.0) -> None:
         """Start the server unless it runs, and wait until it accepts connections."""
         folder = Path(self.folder)

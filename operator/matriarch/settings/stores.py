@@ -9,6 +9,7 @@ import os
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from matriarch.common.console import warn
 from matriarch.common.errors import Refused
@@ -98,6 +99,28 @@ def _s3_endpoint(project: Project, flag: str | None) -> str | None:
 
 def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec]:
     """Return the stores of BACKUP_S3_*, BACKUP_GCS_* and BACKUP_AZURE_*. Raises Refused."""
+    stores = []
+    for spec, secrets in _bucket_secrets(project, endpoint).items():
+        source = functools.partial(_present_secrets, project, endpoint, spec)
+        stores.append(_with_credentials(spec, in_memory(secrets, source) if secrets else ""))
+    return stores
+
+
+def _present_secrets(project: Project, endpoint: str | None, spec: StoreSpec) -> dict[str, str] | None:
+    """Return None unless the settings still name this bucket, because another server must not get the secrets."""
+    with contextlib.suppress(Refused):
+        return _bucket_secrets(replace(project), endpoint).get(spec) or None  # A copy reads the files again.
+    return None
+
+
+def _with_credentials(spec: StoreSpec, credentials: str) -> StoreSpec:
+    assert spec.bucket is not None
+    bucket: Any = replace(spec.bucket, credentials=credentials)
+    return StoreSpec(**{bucket.kind: bucket})
+
+
+def _bucket_secrets(project: Project, endpoint: str | None) -> dict[StoreSpec, dict[str, str]]:
+    """Return each configured bucket with its secrets, by the names of their files. Raises Refused."""
     settings = Settings(project.values(_KNOWN.intersection(project.names(BUCKET_PREFIXES))))
     if project.lookup("BACKUP_S3_ACCESS_KEY") and not project.lookup("BACKUP_S3_BUCKET"):
         raise bad_value(
@@ -105,29 +128,26 @@ def configured_buckets(project: Project, endpoint: str | None) -> list[StoreSpec
             "a bucket with --store, remove the BACKUP_S3_ settings, and export AWS_ACCESS_KEY_ID and "
             "AWS_SECRET_ACCESS_KEY."
         )
-    stores = []
+    buckets = {}
     if s3 := backup.read_s3(settings):
-        secrets = in_memory({"access-key": s3.keys[0], "secret-key": s3.keys[1]}) if s3.keys else ""
-        url = _s3_endpoint(project, endpoint)
-        stores.append(StoreSpec(s3=S3Store(bucket=s3.bucket, region=s3.region, endpoint=url, credentials=secrets)))
+        spec = StoreSpec(s3=S3Store(bucket=s3.bucket, region=s3.region, endpoint=_s3_endpoint(project, endpoint)))
+        buckets[spec] = {"access-key": s3.keys[0], "secret-key": s3.keys[1]} if s3.keys else {}
     if gcs := backup.read_gcs(settings):
         url = clean_endpoint(endpoint or project.get("STORAGE_EMULATOR_HOST"))
-        secrets = _gcs_credentials(project)
-        bucket = GcsStore(bucket=gcs.bucket, project=gcs.project, endpoint=url, credentials=secrets)
-        stores.append(StoreSpec(gcs=bucket))
+        spec = StoreSpec(gcs=GcsStore(bucket=gcs.bucket, project=gcs.project, endpoint=url))
+        buckets[spec] = _gcs_secrets(project)
     if azure := backup.read_azure(settings):
-        secrets = in_memory({azure_credentials.CREDENTIAL_FILE: azure.credential}) if azure.credential else ""
         url = endpoint or azure.endpoint or project.get("AZURE_STORAGE_SERVICE_ENDPOINT")
-        container = AzureStore(account=azure.account, container=azure.container, endpoint=url, credentials=secrets)
-        stores.append(StoreSpec(azure=container))
-    return stores
+        spec = StoreSpec(azure=AzureStore(account=azure.account, container=azure.container, endpoint=url))
+        buckets[spec] = {azure_credentials.CREDENTIAL_FILE: azure.credential} if azure.credential else {}
+    return buckets
 
 
-def _gcs_credentials(project: Project) -> str:
+def _gcs_secrets(project: Project) -> dict[str, str]:
     if (setting := project.lookup("BACKUP_GCS_KEY_FILE")) is None:
-        return ""
+        return {}
     try:
-        return in_memory({"key.json": read_file(project.path(setting)).decode("utf-8-sig", "replace")})
+        return {"key.json": read_file(project.path(setting)).decode("utf-8-sig", "replace")}
     except OSError as error:
         message = f"Cannot read {setting.name}, {quoted(setting.value)}: {error.strerror}. Correct the path."
         raise bad_value(message) from None

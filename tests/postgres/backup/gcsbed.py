@@ -105,6 +105,11 @@ class Tokens:
         self.address = ""
         self.issued_scopes: list[str] = []
         self.unavailable = False
+        self.lifetime = 3600  # seconds
+
+    def replace_key(self) -> None:
+        """Reject the key files that were written so far."""
+        self._key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
 
     def key_file(self, folder: Path, *, unknown_account: bool = False) -> Path:
         """Write a key file in Google's format. With `unknown_account`, this service rejects the key."""
@@ -137,7 +142,8 @@ class Tokens:
         except InvalidSignature:
             return 400, {"error": "invalid_grant", "error_description": "Invalid JWT Signature."}
         self.issued_scopes.append(json.loads(_bytes(body))["scope"])
-        return 200, {"access_token": f"token-{len(self.issued_scopes)}", "expires_in": 3600, "token_type": "Bearer"}
+        token = f"token-{len(self.issued_scopes)}"
+        return 200, {"access_token": token, "expires_in": self.lifetime, "token_type": "Bearer"}
 
 
 def _bytes(text: str) -> bytes:

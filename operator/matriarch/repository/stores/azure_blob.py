@@ -214,12 +214,7 @@ class AzureBlob(RemoteStore[AzureStore, ContainerClient], RangeReader):
         return self.call(tolerant)
 
     def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
-        try:
-            return super().call(partial(attempt, once), outage=outage)
-        except Refused:
-            with self._making:  # The next call reads the credentials again, in case they were replaced.
-                self._made = None
-            raise
+        return super().call(partial(attempt, once), outage=outage)
 
 
 class BlockUpload:

@@ -5,7 +5,9 @@ In a Pod, `credentials` is the folder of a mounted Secret. The command line hold
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import contextlib
+import hashlib
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from matriarch.common.records import Record
@@ -14,13 +16,38 @@ ALTERNATIVE = ".alternative"
 """The suffix of a file that holds the same entry under its other name in the Secret, such as AWS_ACCESS_KEY_ID."""
 
 _held: dict[str, Mapping[str, str]] = {}
+_sources: dict[str, Callable[[], Mapping[str, str] | None]] = {}
 
 
-def in_memory(files: Mapping[str, str]) -> str:
-    """Return a value for a spec's `credentials` that stands for these files in this process."""
+def in_memory(files: Mapping[str, str], source: Callable[[], Mapping[str, str] | None] | None = None) -> str:
+    """Return a value for a spec's `credentials` that stands for these files in this process.
+
+    `source` returns their present content, or None if that is unknown.
+    """
     reference = f"memory:{len(_held)}"
     _held[reference] = files
+    if source is not None:
+        _sources[reference] = source
     return reference
+
+
+def reload(credentials: str) -> None:
+    """Update secrets that are held in memory from their source."""
+    if credentials in _sources and (files := _sources[credentials]()) is not None:
+        _held[credentials] = files
+
+
+def fingerprint(credentials: str, library_files: Iterable[Path]) -> bytes:
+    """Return a digest of the secrets. `library_files` are those that a client library reads by itself."""
+    if credentials in _held:
+        return hashlib.sha256(repr(_held[credentials]).encode(errors="replace")).digest()
+    digest = hashlib.sha256()
+    mounted = sorted(Path(credentials).glob("*")) if credentials else []
+    for file in (*mounted, *library_files):
+        with contextlib.suppress(OSError):
+            if file.is_file():  # A pipe can be read only once.
+                digest.update(file.read_bytes())
+    return digest.digest()
 
 
 def read_secret(credentials: str, name: str) -> str | None:

@@ -53,6 +53,7 @@ class Gcs(RemoteStore[GcsStore, Any], RangeReader):
 
     CONNECTIONS = 16  # several objects at once
     SETTLED = (ObjectExists, Corrupt, UploadSessionExpired, Refused)
+    CREDENTIAL_FILES = (("GOOGLE_APPLICATION_CREDENTIALS", "~/.config/gcloud/application_default_credentials.json"),)
 
     @property
     def address(self) -> str:

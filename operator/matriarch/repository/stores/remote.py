@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -9,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from email.utils import parsedate_to_datetime
+from pathlib import Path
 from typing import ClassVar, Generic, TypeVar
 
 from matriarch.common.backoff import backoffs
@@ -16,6 +18,7 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.reasons import Reason
 from matriarch.common.store_kinds import Bucket
+from matriarch.repository.stores import credentials
 
 T = TypeVar("T")
 Spec = TypeVar("Spec", bound=Bucket)
@@ -32,6 +35,8 @@ class RemoteStore(ABC, Generic[Spec, Client]):
     CONNECTIONS: ClassVar[int]
     SETTLED: ClassVar[tuple[type[Exception], ...]]
     """The errors that `call` raises unchanged."""
+    CREDENTIAL_FILES: ClassVar[tuple[tuple[str, str], ...]] = ()
+    """The variables that name the library's own files of credentials, each with its default."""
 
     def __init__(
         self, spec: Spec, stop: StopFlag | None = None, *, outage: float | None = None, connections: int | None = None
@@ -43,7 +48,9 @@ class RemoteStore(ABC, Generic[Spec, Client]):
         self._stop = stop or StopFlag()
         self._prefix = self._key_prefix(spec.prefix)
         self._made: Client | None = None
+        self._made_from = b""  # the fingerprint of its credentials
         self._making = threading.Lock()
+        self._thread = threading.local()  # `used` is the fingerprint of the client that this thread got last
         self.credentials_hint = ""  # the likely cause, which precedes any error about credentials
 
     @abstractmethod
@@ -72,8 +79,33 @@ class RemoteStore(ABC, Generic[Spec, Client]):
         """The library's client, created on first use."""
         with self._making:
             if self._made is None:
+                self._made_from = self._fingerprint()
+            self._thread.used = self._made_from  # also if the credentials are too bad to make a client
+            if self._made is None:
                 self._made = self._make_client()
             return self._made
+
+    def _fingerprint(self) -> bytes:
+        names = (os.environ.get(variable) or default for variable, default in self.CREDENTIAL_FILES)
+        files = (Path(os.path.expanduser(name)) for name in names)  # noqa: PTH111 - Path's raises without a home
+        return credentials.fingerprint(self._spec.credentials, files)
+
+    def _renew_client(self, refusal: Refused) -> bool:
+        """Return whether the credentials were replaced since the refused request, so that a retry can succeed.
+
+        A client reads them only once. It is kept while it works, because a file may be half written at any time.
+        """
+        is_about_credentials = refusal.reason in _CREDENTIAL_REASONS
+        with self._making:
+            if is_about_credentials:
+                credentials.reload(self._spec.credentials)
+            current = self._fingerprint()
+            # A library may also get credentials from a program or a service, which the fingerprint does not cover.
+            if is_about_credentials or current != self._made_from:
+                self._made = None
+        used: bytes = getattr(self._thread, "used", current)
+        self._thread.used = current  # One change allows one retry.
+        return used != current
 
     def check(self) -> None:
         self.call(self._date_header, outage=min(15.0, self._outage))
@@ -89,11 +121,13 @@ class RemoteStore(ABC, Generic[Spec, Client]):
     def call(self, once: Callable[[], T], *, outage: float | None = None) -> T:
         """Call `once`, retrying while the store is unavailable. Permanent errors are raised immediately."""
         limit = self._outage if outage is None else outage
-        try:
-            return with_retries(once, self._explain, settled=self.SETTLED, limit=limit, stop=self._stop)
-        except Refused as error:
-            self._add_hint(error)
-            raise
+        while True:
+            try:
+                return with_retries(once, self._explain, settled=self.SETTLED, limit=limit, stop=self._stop)
+            except Refused as error:
+                if not self._renew_client(error):
+                    self._add_hint(error)
+                    raise
 
     def _add_hint(self, error: MatriarchError) -> None:
         is_about_credentials = isinstance(error, Refused) and error.reason in _CREDENTIAL_REASONS
@@ -103,6 +137,8 @@ class RemoteStore(ABC, Generic[Spec, Client]):
     def _wait_to_resume(self, error: Exception, failing_since: float) -> None:
         """Pause after a broken read. Raise if the error is permanent, or no data has arrived for a whole outage."""
         explained = self._explain(error)
+        if isinstance(explained, Refused) and self._renew_client(explained):
+            return
         if not isinstance(explained, Unavailable) or time.monotonic() - failing_since > self._outage:
             self._add_hint(explained)
             raise explained from error

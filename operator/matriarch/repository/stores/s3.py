@@ -66,6 +66,7 @@ class S3(RemoteStore[S3Store, "S3Client"], BatchDeleter, MayOverwrite, RangeRead
 
     CONNECTIONS = 9 * IN_FLIGHT  # enough for eight concurrent uploads, plus some spare
     SETTLED = (ObjectExists, Corrupt)
+    CREDENTIAL_FILES = (("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"), ("AWS_CONFIG_FILE", "~/.aws/config"))
     _has_delete_objects = True
     _conditions: Literal["unproven", "enforced", "rejected"] = "unproven"  # how the server treats If-None-Match
 
@@ -504,14 +505,13 @@ class MultipartUpload:
 
     def _send(self) -> None:
         """Send the buffer as a part, without copying it. Block until there is memory for the next part."""
-        call = self._store.call
-        client = self._store.client
+        store = self._store  # Each attempt asks it for the client, which is replaced with its credentials.
         if self._id is None:
             # A retry may leave an empty upload behind, which `catalog.sweep` removes.
-            protection = self._store.protection(self._key)
-            mark = {UPLOAD_MARK: self._token}
-            create = partial(client.create_multipart_upload, **self._target, Metadata=mark, **protection)
-            self._id = str(call(lambda: required_field(create(), "UploadId")))
+            start = {**self._target, "Metadata": {UPLOAD_MARK: self._token}, **store.protection(self._key)}
+            self._id = str(
+                store.call(lambda: required_field(store.client.create_multipart_upload(**start), "UploadId"))
+            )
         while len(self._flying) >= IN_FLIGHT:
             self._land()
         self._begun += 1
@@ -523,7 +523,7 @@ class MultipartUpload:
         def send() -> str:
             # The digest is computed in the upload thread, so that the writer can fill the next part.
             request = {**self._target, "PartNumber": number, "UploadId": upload, "Body": part, "ContentMD5": md5(part)}
-            return str(call(lambda: required_field(client.upload_part(**request), "ETag")))
+            return str(store.call(lambda: required_field(store.client.upload_part(**request), "ETag")))
 
         self._flying.append((len(part), self._pool.submit(send)))
         following = self._size(number + 1)
@@ -545,14 +545,16 @@ class MultipartUpload:
     def _complete(self) -> None:
         parts: Any = [{"ETag": tag, "PartNumber": number} for number, tag in enumerate(self._sent, 1)]
         request = {**self._target, "UploadId": str(self._id), "MultipartUpload": {"Parts": parts}}
-        complete = partial(self._store.client.complete_multipart_upload, **request)
+
+        def complete(**condition: Any) -> None:
+            self._store.client.complete_multipart_upload(**request, **condition)
+
         self._store.create(self._key, complete, is_ours=self._is_there)
         self._id = None  # nothing is left to abort
 
     def _is_there(self) -> bool:
         """Return whether this upload's object exists. Size is not enough, because another writer's could match."""
-        client = self._store.client
-        found = self._store.unless_missing(lambda: client.head_object(**self._target), self._key)
+        found = self._store.unless_missing(lambda: self._store.client.head_object(**self._target), self._key)
         metadata = found.get("Metadata", {}) if found is not None else {}
         return any(name.lower() == UPLOAD_MARK and value == self._token for name, value in metadata.items())
 
