@@ -60,7 +60,7 @@ async def run_on_copy(server: Postgres, name: str, workload: Workload, changes: 
 def read_advice(server: Postgres) -> list[dict[str, Any]]:
     checkout = Checkout()
     result = checkout.run(checkout.command("insights", "--url", url(server, COPY), "--output", "json"))
-    if not result.stdout or "ran out of time" in result.stdout:
+    if '"findings"' not in result.stdout or "ran out of time" in result.stdout:
         raise DevError(f"matriarch insights gave no complete report: {result.stderr or 'the machine is too busy'}")
     return [finding for finding in json.loads(result.stdout)["findings"] if finding["id"] == "missing-index"]
 

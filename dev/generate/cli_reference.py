@@ -21,6 +21,8 @@ The command is installed as `matriarch` and as the plugin `kubectl matriarch`. E
 Each command that takes `--namespace` also takes `--context` and `--kubeconfig FILE`. They default to the current
 context, and to KUBECONFIG or ~/.kube/config.
 
+With `-o json`, a command that fails without a result prints `{"error": {"reason": "…", "message": "…"}}`.
+
 | Exit code | Meaning |
 |---|---|
 """

@@ -13,7 +13,9 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from contextvars import ContextVar
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NoReturn, TypeVar
 
@@ -44,6 +46,42 @@ class Exit(IntEnum):
 
 _NOT_FOUND = {"BackupNotFound", "NotFound", "BucketMissing", "ManifestMissing", "DatabaseNotFound", "TableNotFound"}
 _USAGE = {"BackupAmbiguous", "BadSpec", "KeyMissing", "BadKey", "Usage"}
+
+
+@dataclass(slots=True)
+class _Output:
+    has_result: bool = False
+
+
+_json_output: ContextVar[_Output | None] = ContextVar("json_output", default=None)
+
+
+@contextlib.contextmanager
+def failing_as_json() -> Iterator[None]:
+    """Print the error as a document if the block fails before it has printed one. Its output stays one document."""
+    output = _Output()
+    token = _json_output.set(output)
+    try:
+        yield
+    except SystemExit as failure:
+        if failure.code and not output.has_result:
+            show_json(failure_document(failure))
+        raise
+    except typer.TyperException as error:
+        show_json({"error": {"reason": "Usage", "message": error.format_message()}})
+        raise
+    finally:
+        _json_output.reset(token)
+
+
+def failure_document(failure: SystemExit) -> dict[str, Any]:
+    """Describe the error as the REST API does."""
+    error = failure.__cause__
+    if failure.code == Exit.INTERRUPTED:
+        return {"error": {"reason": "Interrupted", "message": "The command was interrupted."}}
+    if not isinstance(error, MatriarchError):
+        return {"error": {"reason": "Failed", "message": "The command failed. Standard error has the details."}}
+    return {"error": {"reason": getattr(error, "reason", "Failed"), "message": str(error)}}
 
 
 def exit_for(error: MatriarchError) -> Exit:
@@ -89,6 +127,8 @@ class ProgressNotes:
 
 def show(text: str) -> None:
     """Print a line. Characters that the locale lacks are shown as escapes."""
+    if (output := _json_output.get()) is not None:
+        output.has_result = True
     encoding = sys.stdout.encoding or "utf-8"
     sys.stdout.write(text.encode(encoding, "backslashreplace").decode(encoding) + "\n")
 

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import is_dataclass
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from typing import Annotated, Any, TypeVar, get_type_hints
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
 from matriarch.cli.kubernetes.kubeconfig import KubeconfigChoice, using
-from matriarch.cli.terminal import fail, usage
+from matriarch.cli.terminal import fail, failing_as_json, usage
 from matriarch.cli.value_names import value_name
 from matriarch.common.errors import MatriarchError
 from matriarch.settings.store_syntax import BUCKET_SCHEMES, clean_endpoint, refuse_keys
 
 _LISTED_FIRST = ("--url", "--store", "--backup", "--to", "--dry-run", "--yes")
 _LISTED_LAST = ("--scratch", "--key-file", "--endpoint", "--namespace", "--context", "--kubeconfig", "--output")
+_JSON_WORDS = ("-o=json", "-ojson", "--output=json")
 _OTHER_OPTIONS = "Other options"
 _OPTION_SECTIONS: dict[object, Mapping[str, Sequence[str]]] = {}
 
@@ -135,6 +137,12 @@ class _Command(TyperCommand):
             self.params.sort(key=self._position_in_sections)
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        asks_for_json = any(word in _JSON_WORDS for word in (*args, *map("=".join, pairwise(args))))
+        has_formats = any(parameter.name == "output" for parameter in self.params)
+        with failing_as_json() if asks_for_json and has_formats else contextlib.nullcontext():
+            return self._parse_args(ctx, args)
+
+    def _parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         try:
             for argument in args:  # A URL in the wrong place would be quoted as an invalid argument.
                 if argument.lower().startswith(BUCKET_SCHEMES) and "://" in argument:
@@ -170,6 +178,10 @@ class _Command(TyperCommand):
                 formatter.write_dl(records)
 
     def invoke(self, ctx: Any) -> Any:
+        with failing_as_json() if ctx.params.get("output") == "json" else contextlib.nullcontext():
+            return self._invoke(ctx)
+
+    def _invoke(self, ctx: Any) -> Any:
         file = ctx.params.pop("kubeconfig", None)
         context = ctx.params.pop("kube_context", None)
         if "" in (file, context):  # as in --context=$UNSET, which must not select the current context

@@ -14,6 +14,7 @@ from matriarch.common.reasons import Reason
 from matriarch.common.records import Document
 from matriarch.decide.recovery.ranges import Rollback
 from matriarch.local import last_results
+from matriarch.repository.spec import StoreSpec
 
 T = TypeVar("T")
 
@@ -21,6 +22,7 @@ _FAILED_BACKUP = "failed-backup"
 _DRILL = "drill"
 _ROLLBACK = "rollback"
 _USED_DIRECTORY = "store"
+_STORE_USE = "store-use"
 
 
 class FailedBackup(Document):
@@ -69,6 +71,16 @@ def record_used_directory(path: str) -> None:
 def was_directory_used(path: str) -> bool:
     """Return whether this machine has stored a backup in the directory."""
     return last_results.load(f"file:{path}", _USED_DIRECTORY) is not None
+
+
+def record_store_use(spec: StoreSpec) -> None:
+    """Tell a running `serve` to read the store again."""
+    last_results.save_of_store(spec, _STORE_USE, datetime.now(UTC).isoformat())
+
+
+def last_store_use(spec: StoreSpec) -> object:
+    """Return a value that changes with each `record_store_use`."""
+    return last_results.load_of_store(spec, _STORE_USE)
 
 
 def last_drill(url: str) -> LastDrill:

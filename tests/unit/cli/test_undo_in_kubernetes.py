@@ -43,7 +43,8 @@ def test_the_status_stands_in_for_the_report(kubernetes: Kubernetes, verdict: st
     )
     undo = kubernetes.made[0]["spec"]["undo"]
     assert (result.exit_code, undo["skipTables"], "confirm" in undo) == (code, ["log"], False)
-    assert json.loads(result.stdout or "{}") == ({"summary": "It is over."} if code == Exit.OK else {})
+    document = json.loads(result.stdout)
+    assert document == {"summary": "It is over."} if code == Exit.OK else document.keys() == {"error"}
 
     span = "--since 2026-03-01T02:00:00.000001Z --until 2026-03-01T03:00:00Z --table a --column b --delete-inserted"
     CliRunner().invoke(build_app(), ["undo", "orders", *span.split(), "--all", "--apply"])

@@ -20,6 +20,7 @@ from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
 from matriarch.common.throttle import Throttle
 from matriarch.decide.migration.deploy_backups import deploy_after_manifest
+from matriarch.local.outcomes import record_store_use
 from matriarch.local.ownership.backups import Subject, subject_of
 from matriarch.local.sources import Sources
 from matriarch.local.stores import probe
@@ -118,23 +119,28 @@ class StoreAccess(Sources):
         if len(self.specs) == 1:
             work(self)
             return
-        codes = []
         documents = []
+        results = []
+        failures = []
         for spec in self.specs:
             note(f"store {stores.address(spec)}:")
             output = io.StringIO()
             with contextlib.redirect_stdout(output if self._options.as_json else sys.stdout):
-                codes.append(self._run_in(spec, work))
+                failure = self._run_in(spec, work)
             sys.stdout.flush()
-            documents.append(json.loads(output.getvalue() or "{}"))
+            document = json.loads(output.getvalue() or "{}")
+            documents.append(document)
+            if failure is not None:
+                failures.append(failure)
+                document = document or terminal.failure_document(failure)
+            results.append({"store": stores.address(spec), "ok": failure is None, **document})
         if self._options.as_json:
-            results = zip(self.specs, codes, documents, strict=True)
-            each = [{"store": stores.address(spec), "ok": not code, **document} for spec, code, document in results]
-            terminal.show_json({**next(filter(None, documents), {}), "stores": each})
-        if any(codes):
-            raise SystemExit(next(filter(None, codes)))
+            without_result = terminal.failure_document(failures[0]) if failures else {}
+            terminal.show_json({**next(filter(None, documents), without_result), "stores": results})
+        if failures:
+            raise SystemExit(failures[0].code)
 
-    def _run_in(self, spec: StoreSpec, work: Callable[[StoreAccess], None]) -> int:
+    def _run_in(self, spec: StoreSpec, work: Callable[[StoreAccess], None]) -> SystemExit | None:
         access = StoreAccess(self._options, self._max_rate)
         access.spec = spec
         access.keys = self.keys
@@ -148,8 +154,8 @@ class StoreAccess(Sources):
         except SystemExit as failure:
             if failure.code == terminal.Exit.INTERRUPTED:
                 raise
-            return int(failure.code or 0)
-        return 0
+            return failure if failure.code else None
+        return None
 
     @cached_property
     def keys(self) -> tuple[Kek, ...]:
@@ -193,7 +199,14 @@ class StoreAccess(Sources):
 
     def run(self, work: Coroutine[Any, Any, T], doing: str = "", *, interrupted: str = terminal.NOTHING_LEFT) -> T:
         """Run `work`, showing `doing` or else the tracker's progress. Ctrl-C also stops its threads."""
-        return terminal.run(work, line=lambda: doing or self.progress(), stop=self.stop.set, interrupted=interrupted)
+        try:
+            return terminal.run(
+                work, line=lambda: doing or self.progress(), stop=self.stop.set, interrupted=interrupted
+            )
+        finally:
+            for spec in self.specs:
+                if spec.bucket is not None:
+                    record_store_use(spec)
 
     def call(self, work: Callable[[], T], doing: str = "", *, interrupted: str = terminal.NOTHING_LEFT) -> T:
         """Like `run`, for a function that blocks."""
