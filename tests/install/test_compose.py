@@ -77,8 +77,19 @@ def test_a_dollar_in_a_password_stays():
     ],
 )
 def test_compose_accepts_the_printed_service(stack, environment):
-    write({"compose.yaml": stack, ".env": "DB_PASSWORD=s3cret\nMATRIARCH_IMAGE=cli\nBACKUP_ENCRYPTION_KEY=key"})
+    write(
+        {
+            "compose.yaml": stack,
+            ".env": "DB_PASSWORD=s3cret\nMATRIARCH_IMAGE=cli\nBACKUP_ENCRYPTION_KEY=key\nMATRIARCH_TOKEN=token",
+        }
+    )
     write({"compose.override.yaml": run("init", code=2).stdout})
-    service = json.loads(run_program("docker-compose", "config", "--format=json"))["services"]["backup"]
+    config = json.loads(run_program("docker-compose", "config", "--format=json"))
+    service = config["services"]["backup"]
+    (port,) = service["ports"]
+    assert (port["host_ip"], port["published"], port["target"]) == ("127.0.0.1", "3001", 3001)
+    (secret,) = service["secrets"]
+    assert service["command"][-2:] == ["--token-file", secret["target"]]
+    assert config["secrets"][secret["source"]]["environment"] == "MATRIARCH_TOKEN"
     assert service["environment"] == {**environment, "BACKUP_ENCRYPTION_KEY": "key", "BACKUP_STORE": "/backups"}
     assert run("init", code=2).stdout == ""  # The service is not proposed twice.

@@ -7,6 +7,7 @@ The text never has a password: it refers to variables of `.env`.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
 from collections.abc import Iterator, Mapping
@@ -33,6 +34,10 @@ _DATA = "/data"
 _IMAGE_VARIABLE = "MATRIARCH_IMAGE"
 _KEY_VARIABLE = "BACKUP_ENCRYPTION_KEY"
 _PASSWORD_VARIABLE = "MATRIARCH_PGPASSWORD"  # noqa: S105 - a variable's name
+_TOKEN_VARIABLE = "MATRIARCH_TOKEN"  # noqa: S105
+_TOKEN_SECRET = "matriarch-token"  # noqa: S105
+_PORT = 3001
+_COMMAND = ("serve", "--listen", "0.0.0.0", "--token-file", f"/run/secrets/{_TOKEN_SECRET}")  # noqa: S104
 _CONTINUOUS = 'With BACKUP_CONTINUOUS: "true" in its environment, about a minute.'
 _SECRET_NAME = re.compile("PASS|PWD|SECRET", re.IGNORECASE)
 
@@ -145,8 +150,17 @@ def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str], 
             command = f"docker compose run --rm {existing.name} status"
             usage(printable(f"This stack already has a backup service, and needs no `init`. Run `{command}`."))
     name = "matriarch-backup" if any(existing.name == "backup" for existing in stack) else "backup"
-    service = {"image": _required(_IMAGE_VARIABLE), "command": ["serve"], "init": True, "restart": "unless-stopped"}
-    service |= settings
+    taken = {port for existing in stack for port in existing.host_ports}
+    host_port = next(port for port in itertools.count(_PORT) if port not in taken)
+    service = {
+        "image": _required(_IMAGE_VARIABLE),
+        "command": list(_COMMAND),
+        "init": True,
+        "restart": "unless-stopped",
+        "ports": [f"127.0.0.1:{host_port}:{_PORT}"],
+        "secrets": [_TOKEN_SECRET],
+        **settings,
+    }
     service["environment"] = {
         **settings["environment"],
         _KEY_VARIABLE: _required(_KEY_VARIABLE),
@@ -154,11 +168,17 @@ def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str], 
     }
     service["volumes"] = [*settings.get("volumes", ()), f"{_STORE_VOLUME}:{_STORE}"]
     note(printable(f"Add this to {os.path.relpath(file)}:") + "\n")
-    show(yaml.safe_dump({"services": {name: service}, "volumes": {_STORE_VOLUME: {}}}, sort_keys=False))
+    secrets = {_TOKEN_SECRET: {"environment": _TOKEN_VARIABLE}}
+    show(
+        yaml.safe_dump(
+            {"services": {name: service}, "volumes": {_STORE_VOLUME: {}}, "secrets": secrets}, sort_keys=False
+        )
+    )
 
     needed = {
         _IMAGE_VARIABLE: f"REGISTRY/cli:{__version__}, which `make release` pushes from Matriarch's source",
         _KEY_VARIABLE: "the output of `openssl rand -hex 32`; keep a copy on another machine",
+        _TOKEN_VARIABLE: "another output of `openssl rand -hex 32`",
         **missing,
     }
     defined = read_values(file.with_name(".env"))
@@ -171,6 +191,7 @@ def _print(file: Path, settings: Mapping[str, Any], missing: Mapping[str, str], 
     note(
         f"Start it with `docker compose up --detach {name}`, and check it with `docker compose run --rm {name} status`."
     )
+    note(f"Its dashboard is then at http://localhost:{host_port}/. Sign in with the value of {_TOKEN_VARIABLE}.")
     note("`docker compose down --volumes` deletes these backups too, so give the service a bucket: BACKUP_S3_BUCKET.\n")
 
 

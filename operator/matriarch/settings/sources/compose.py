@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -50,6 +50,7 @@ class Service:
     volumes: Mapping[str, str]  # the named volume at each mount point
     working_dir: str = ""
     postgres: PostgresService | None = None
+    host_ports: frozenset[int] = frozenset()  # the fixed ones that it publishes
 
 
 def is_compose(name: str) -> bool:
@@ -89,6 +90,7 @@ def read_stack(path: Path) -> list[Service]:
             volumes=_named_volumes(service, variables),
             working_dir=_interpolate(service.get("working_dir", ""), variables),
             postgres=_postgres(name, service, path, variables) if _runs_postgresql(service, variables) else None,
+            host_ports=frozenset(int(port["published"]) for port in _fixed_ports(service, variables)),
         )
         for name, service in merged.items()
     ]
@@ -189,12 +191,17 @@ def _published_address(service: Mapping[str, Any], variables: Mapping[str, str])
     if service.get("network_mode") == "host":
         return f"localhost:{inner_port}"
     addresses = {}
+    for port in _fixed_ports(service, variables):
+        is_one_interface = _ONE_INTERFACE.fullmatch(port["host"] or "")
+        host = port["host"] if is_one_interface else "localhost"
+        addresses[port["target"]] = f"{host}:{port['published']}"
+    return addresses.get(inner_port) or next(iter(addresses.values()), None)
+
+
+def _fixed_ports(service: Mapping[str, Any], variables: Mapping[str, str]) -> Iterator[re.Match[str]]:
     for entry in as_list(service.get("ports")):
         text = entry
         if isinstance(entry, dict):
             text = ":".join(str(entry.get(key, "")) for key in ("host_ip", "published", "target"))
         if port := _PORT.fullmatch(_interpolate(text, variables)):
-            is_one_interface = _ONE_INTERFACE.fullmatch(port["host"] or "")
-            host = port["host"] if is_one_interface else "localhost"
-            addresses[port["target"]] = f"{host}:{port['published']}"
-    return addresses.get(inner_port) or next(iter(addresses.values()), None)
+            yield port

@@ -81,6 +81,18 @@ def test_a_password_in_the_compose_file_is_not_repeated():
     assert environment["PGPASSWORD"] == "${MATRIARCH_PGPASSWORD:?}"
 
 
+def test_the_dashboard_gets_a_free_port_on_the_hosts_loopback():
+    service = printed_services(SQLITE + "    ports: ['3001:3000', {published: 3002, target: 80}]")["backup"]
+    assert service["ports"] == ["127.0.0.1:3003:3001"]
+    assert service["command"] == [
+        "serve",
+        "--listen",
+        "0.0.0.0",
+        "--token-file",
+        f"/run/secrets/{service['secrets'][0]}",
+    ]
+
+
 def test_the_service_mounts_the_volume_of_a_sqlite_file():
     service = printed_services(SQLITE)["backup"]
     assert service["environment"]["DATABASE_URL"] == "file:/data/db/notes.db"
