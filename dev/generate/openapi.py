@@ -140,7 +140,8 @@ def document() -> Schema:
             "version": "v1alpha1",
             "description": "Monitor, back up, restore and switch over database clusters. Kubernetes authenticates,"
             " authorizes and audits every request. `matriarch serve` takes the token of --token-file, and needs none"
-            " for health, backups, restores, migrations and replication. See docs/diagnose/dashboard.md.",
+            " for health, backups, restores, migrations and replication, unless it has --listen or --public-url. See"
+            " docs/diagnose/dashboard.md.",
         },
         "security": [{"token": []}],
         "paths": paths,

@@ -66,7 +66,9 @@ async def every_route(folder: Path) -> list[tuple[str, str]]:
 
 async def test_without_the_token_only_the_probe_answers(tmp_path: Path) -> None:
     routes = await every_route(tmp_path)
-    assert {("GET", "/"), ("GET", "/static/main.js"), ("POST", "/open"), ("POST", BACKUPS)} < set(routes)
+    assert {("GET", "/"), ("GET", "/static/main.js"), ("GET", "/metrics"), ("POST", "/open"), ("POST", BACKUPS)} < set(
+        routes
+    )
     with proxied_site("sqlite", "--allow-restore", BACKUP_SCHEDULE="off") as site:
 
         def answering(token: str | None, **headers: str) -> set[str]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 import yaml
 
-from matriarch.controller.metrics.registry import HELP
+from matriarch.reports.metrics import HELP
 from tests.monitoring.cases import PLACE
 from tests.monitoring.database_cases import DATABASE_CASES
 from tests.monitoring.engine import alerting_rules, expect_alerts, firing_alert, groups, input_series

@@ -21,7 +21,7 @@ from matriarch.controller.event_handlers import EventHandlers
 from matriarch.controller.health import Health
 from matriarch.controller.metrics import backup as metrics_backup
 from matriarch.controller.metrics import cluster as metrics_cluster
-from matriarch.controller.metrics.registry import FORMAT, HELP, METRICS, Metrics
+from matriarch.controller.metrics.registry import FORMAT, METRICS, Metrics
 from matriarch.controller.migration.status import migration_gauges
 from matriarch.controller.online_import.status import import_gauges
 from matriarch.controller.queue import Key, WorkQueue
@@ -31,6 +31,7 @@ from matriarch.decide.cluster.hibernation import HIBERNATED
 from matriarch.decide.conditions import hibernation_conditions
 from matriarch.decide.objects import rfc3339
 from matriarch.decide.verdict import Readiness, Verdict
+from matriarch.reports.metrics import HELP
 from matriarch.sql.replication import LogicalSlot
 from tests.monitoring.cases import RESOURCE
 from tests.monitoring.database_cases import DATABASE_CASES

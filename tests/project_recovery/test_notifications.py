@@ -84,6 +84,21 @@ def test_a_broken_url_fails_the_test_but_not_the_backup(hook, monkeypatch):
     assert "BACKUP_NOTIFY_URL" in run("backup", BACKUP_NOTIFY_URL="nonsense").stderr
 
 
+@pytest.mark.parametrize(("answer", "code"), [(b"OK", 0), (b"OK (not found)", 4), (b"OK (rate limited)", 4)])
+def test_a_ping_that_healthchecks_ignores_fails_the_test(hook, monkeypatch, answer, code):
+    monkeypatch.setattr(notification, "PAUSES", (0,))
+    hook.status = 200
+    hook.answer = answer
+    run("backup", "--test-notification", code=code)
+    assert len(hook.received) == 1
+
+
+def test_a_command_names_its_database_once(hook):
+    run("init")
+    for command in ("backup", "doctor", "status"):
+        assert run(command).stderr.count("using the database") == 1, command
+
+
 def test_another_database_does_not_satisfy_the_monitor(hook):
     run("init")
     execute(Path("other.db"), NOTES)

@@ -15,7 +15,7 @@ RELEASED_KEYS = {"ok", "state", "database", "name", "backupId", "failedStores", 
 @pytest.fixture
 def webhook():
     """Like Discord, it rejects a message without a `content` of at most 2,000 characters."""
-    hook = SimpleNamespace(received=[], status=204)
+    hook = SimpleNamespace(received=[], status=204, answer=b"")
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
@@ -25,6 +25,7 @@ def webhook():
                 hook.received.append(SimpleNamespace(path=self.path, headers=self.headers, **body))
             self.send_response(hook.status if is_valid else 400)
             self.end_headers()
+            self.wfile.write(hook.answer)
 
         def log_message(self, *_):
             pass

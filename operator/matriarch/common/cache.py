@@ -24,32 +24,39 @@ class Cached(Generic[T]):
         self._idle_factor = idle_factor
         self._task: asyncio.Task[T] | None = None
         self._expires = 0.0
+        self._finished = math.inf
         self._latest: T | None = None
 
-    async def get(self) -> T:
-        """Wait for a current result. An exception is cached like a result."""
-        return await asyncio.shield(self._current_task())
+    @property
+    def age(self) -> float:
+        """The seconds since the result was computed, or 0 while there is none."""
+        return max(0.0, time.monotonic() - self._finished)
 
-    async def latest(self, wait: float) -> T | None:
+    async def get(self, *, may_be_old: bool = False) -> T:
+        """Wait for a current result, or with `may_be_old` for any valid one. An exception is cached like a result."""
+        return await asyncio.shield(self._current_task(may_be_old))
+
+    async def latest(self, wait: float, *, may_be_old: bool = False) -> T | None:
         """Wait up to `wait` seconds for a current result. After that, return the previous one, if there is any."""
-        done, _ = await asyncio.wait([self._current_task()], timeout=wait)
+        done, _ = await asyncio.wait([self._current_task(may_be_old)], timeout=wait)
         return done.pop().result() if done else self._latest
 
     def invalidate(self) -> None:
         """Start again at the next request, without waiting for work that began earlier."""
         self._task = None
+        self._finished = math.inf
 
-    def _current_task(self) -> asyncio.Task[T]:
-        if self._task is None or time.monotonic() >= self._expires:
+    def _current_task(self, may_be_old: bool) -> asyncio.Task[T]:
+        if self._task is None or (time.monotonic() >= self._expires and not may_be_old):
             self._task = asyncio.ensure_future(self._compute())
-            self._expires = math.inf
+            self._expires = self._finished = math.inf
             self._task.add_done_callback(partial(self._on_done, time.monotonic()))
         return self._task
 
     def _on_done(self, started: float, task: asyncio.Task[T]) -> None:
         succeeded = not task.cancelled() and task.exception() is None  # retrieved even if no caller waits
         if task is self._task:
-            now = time.monotonic()
+            now = self._finished = time.monotonic()
             self._expires = now + max(self._max_age, min(self._idle_factor * (now - started), _MAX_AGE))
             if succeeded:
                 self._latest = task.result()

@@ -59,6 +59,7 @@ class ConditionType(StrEnum):
     ROLES_APPLIED = "RolesApplied"
     SCHEDULED_JOBS_HELD = "ScheduledJobsHeld"
     SEARCH_INDEXES_CURRENT = "SearchIndexesCurrent"
+    SETTINGS_CURRENT = "SettingsCurrent"
     SHIPPING = "Shipping"
     SLOT_DROPPED = "SlotDropped"
     STALLED = "Stalled"

@@ -9,6 +9,7 @@ from pathlib import Path
 from cronsim import CronSim
 
 from matriarch.local.health.key_watch import KeyWatch
+from matriarch.local.health.settings_watch import SettingsWatch
 from matriarch.local.notification import Notifier
 from matriarch.local.ownership.backups import Subject, subject_of
 from matriarch.migrations.source import Tool
@@ -73,6 +74,7 @@ class Settings:
     restore_command: str | None = None
     notifier: Notifier | None = None
     key_watch: KeyWatch | None = field(default=None, compare=False)
+    settings_watch: SettingsWatch | None = field(default=None, compare=False)
     unused: tuple[str, ...] = ()  # one sentence for each setting that has no effect
 
     @property

@@ -7,12 +7,15 @@ import contextlib
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from matriarch.common.errors import MatriarchError, Unavailable
 from matriarch.reports.health import Assessment
+
+if TYPE_CHECKING:
+    import aiohttp
 
 Assess = Callable[[], Awaitable[Assessment]]
 
@@ -22,6 +25,7 @@ PAUSES = (0.0, 1.0, 3.0)  # seconds before each attempt
 _USELESS_BACKUP = ("StaleDatabase", "KeyGone", "KeyReplaced", "SchemasOmitted")
 """With one of these problems, a backup completes but cannot bring back the application's data."""
 _MAX_TEXT_BYTES = 2000  # Discord rejects more characters, and ntfy twice as many bytes.
+_IGNORED_PINGS = (b"OK (not found)", b"OK (rate limited)")  # Healthchecks sends these with the status 200.
 _NTFY_HEADERS = {"X-Template": "yes", "X-Message": "{{.text}}"}  # Otherwise, ntfy shows the JSON itself.
 _NTFY_PARAMETER = re.compile(r"[?&](x-)?(template|tpl|message|m)=")
 
@@ -128,10 +132,18 @@ class Notifier:
                 await asyncio.sleep(pause)
                 try:
                     async with session.post(url, json=body, headers=headers, allow_redirects=False) as response:
-                        if response.status < 300:
-                            return
-                        problem = f"HTTP status {response.status}"
+                        problem = await _refusal(response)
+                    if not problem:
+                        return
                 except (aiohttp.ClientError, TimeoutError, ValueError) as error:
                     problem = type(error).__name__
         message = f"Cannot post to the notification URL: {problem}. Check BACKUP_NOTIFY_URL."
         raise Unavailable(message, reason="NotificationFailed")
+
+
+async def _refusal(response: aiohttp.ClientResponse) -> str:
+    """Return why the receiver did not take the message, or an empty string."""
+    if response.status >= 300:
+        return f"HTTP status {response.status}"
+    answer = (await response.content.read(100)).strip()
+    return f'the answer was "{answer.decode()}"' if answer in _IGNORED_PINGS else ""

@@ -22,7 +22,7 @@ from matriarch.local import backup, retention
 from matriarch.local.configuration import NO_KEY, Settings
 from matriarch.local.health.preconditions import check_next_backup
 from matriarch.local.health.store_reader import StoreReader
-from matriarch.local.notification import Assess, BackupReport, Notifier
+from matriarch.local.notification import Assess, BackupReport
 from matriarch.local.outcomes import record_failed_backup
 from matriarch.local.ownership.backups import select_expirable
 from matriarch.local.ownership.stale_database import require_current_database
@@ -54,7 +54,7 @@ class Backups:
         self._database = database
         self._stop = StopFlag()
         self._notifying = asyncio.Lock()
-        self._notifications: set[asyncio.Task[None]] = set()
+        self._notifications: set[asyncio.Task[bool]] = set()
         self.stores = [StoreReader(spec, settings, self._stop) for spec in settings.stores]
         self.preconditions = {
             store: Cached(partial(self._find_obstacles, store), PRECONDITIONS_MAX_AGE) for store in self.stores
@@ -116,21 +116,25 @@ class Backups:
         )
         self.notify(report)
 
-    def notify(self, report: BackupReport) -> None:
-        """Send the report in the background, if there is a URL for it."""
-        if notifier := self._settings.notifier:
-            task = asyncio.create_task(self._send(notifier, report))
-            self._notifications.add(task)
-            task.add_done_callback(self._notifications.discard)
+    def notify(self, report: BackupReport) -> asyncio.Task[bool]:
+        """Send the report in the background, if there is a URL for it. The task returns whether it was delivered."""
+        task = asyncio.create_task(self._send(report))
+        self._notifications.add(task)
+        task.add_done_callback(self._notifications.discard)
+        return task
 
-    async def _send(self, notifier: Notifier, report: BackupReport) -> None:
+    async def _send(self, report: BackupReport) -> bool:
         """A failure becomes an event, and does not affect the backup."""
+        if (notifier := self._settings.notifier) is None:
+            return False
         report.assess = None if self._stop.is_set() else self.assess
         try:
             async with self._notifying:  # A late failure after a success would leave a monitor in the failed state.
                 await notifier.send(report)
         except Unavailable as error:
             self.operations.record(f"Backup/{report.name}", "NotificationFailed", str(error), warning=True)
+            return False
+        return True
 
     async def require_space_for_anonymous_backup(self) -> None:
         """Raises Unauthorized once such backups take more of a disk than is free, so that they cannot fill it."""

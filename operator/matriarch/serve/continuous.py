@@ -16,9 +16,9 @@ from matriarch.common.errors import MatriarchError
 from matriarch.decide.health.notification import is_notification_due
 from matriarch.decide.objects import rfc3339
 from matriarch.local.configuration import Settings
-from matriarch.local.notification import BackupReport
 from matriarch.serve.backups import Backups
 from matriarch.serve.database import Database
+from matriarch.serve.failure_notices import FailureNotices
 
 POLL_SECONDS = 1.0
 RESTART_SECONDS = 30.0
@@ -77,7 +77,11 @@ class ContinuousBackup:
             yield
             return
         self._worker = _create_worker(self._settings, self._database, self._backups)
-        tasks = [asyncio.create_task(self._keep_running(self._worker)), asyncio.create_task(self._report_changes())]
+        notices = FailureNotices(self._settings.url, self._database.address, self._backups)
+        work = [self._keep_running(self._worker), self._report_changes(notices)]
+        if self._settings.notifier is not None:
+            work.append(notices.deliver())
+        tasks = list(map(asyncio.create_task, work))
         try:
             yield
         finally:
@@ -130,7 +134,7 @@ class ContinuousBackup:
                 self._crash = Failure("InternalError", "Internal error: see the server's output for details.")
             await asyncio.sleep(RESTART_SECONDS)
 
-    async def _report_changes(self) -> None:
+    async def _report_changes(self, notices: FailureNotices) -> None:
         """Record one event for each new reason of a failure, and one when the recovery point advances again.
 
         A failure that lasts gets one notification, and so does its end.
@@ -139,7 +143,7 @@ class ContinuousBackup:
         record = self._backups.operations.record
         failed: ContinuousState | None = None
         failed_at = 0.0
-        has_notified = False
+        started = datetime.now(UTC)
         while (state := self.state) is not None:
             if state.failure is not None:
                 if failed is None:
@@ -147,24 +151,12 @@ class ContinuousBackup:
                 if failed is None or failed.failure is None or failed.failure.reason != state.failure.reason:
                     record(subject, "ContinuousBackupFailed", state.failure.message, warning=True)
                 failed = state
-                if not has_notified and is_notification_due(state.failure.reason, time.monotonic() - failed_at):
-                    self._notify(state.failure)
-                    has_notified = True
+                if is_notification_due(state.failure.reason, time.monotonic() - failed_at):
+                    notices.report(state.failure)
             elif failed is not None and state.recovery_point not in (None, failed.recovery_point):
                 record(subject, "ContinuousBackupResumed", "Changes are stored again.")
-                if has_notified:
-                    self._notify(None)
                 failed = None
-                has_notified = False
+            # After a restart, the recovery point may still be that of the previous process.
+            if failed is None and state.recovery_point is not None and state.recovery_point > started:
+                notices.report(None)
             await asyncio.sleep(POLL_SECONDS)
-
-    def _notify(self, failure: Failure | None) -> None:
-        self._backups.invalidate()
-        report = BackupReport(
-            database=self._database.address,
-            name="continuous",
-            is_continuous=True,
-            is_complete=failure is None,
-            messages=[] if failure is None else [failure.message],
-        )
-        self._backups.notify(report)

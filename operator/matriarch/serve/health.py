@@ -82,7 +82,7 @@ class HealthReader:
         return []
 
     async def _store_facts(self, store: StoreReader, probe: Probe | MatriarchError, may_be_stale: bool) -> StoreFacts:
-        contents = await (store.recent_contents() if may_be_stale else store.contents.get())
+        contents = await store.last_contents(wait=STORE_TIMEOUT if may_be_stale else None)
         obstacle = None
         if contents.readable:
             # The probe gives up sooner than the preconditions on a database that does not respond.
@@ -97,7 +97,7 @@ class HealthReader:
 
     async def _obstacle(self, store: StoreReader, may_be_stale: bool) -> MatriarchError | None:
         preconditions = self.backups.preconditions[store]
-        errors = await preconditions.latest(STORE_TIMEOUT) if may_be_stale else None
+        errors = await preconditions.latest(STORE_TIMEOUT, may_be_old=store.is_watched) if may_be_stale else None
         if errors is None:
-            errors = await preconditions.get()
+            errors = await preconditions.get(may_be_old=store.is_watched)
         return next(iter(errors), None)

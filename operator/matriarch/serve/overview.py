@@ -6,7 +6,6 @@ from datetime import datetime
 
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.rules import rule_for
-from matriarch.decide.objects import parse_time
 from matriarch.local.configuration import BackupPolicy
 from matriarch.serve.backups import SCHEDULE
 from matriarch.serve.database import Database, Probe
@@ -69,11 +68,7 @@ def backup_health(name: str, state: LocalState, policy: BackupPolicy, now: datet
 
     newest = next(iter(store.contents.good), None)
     success = occurrence(finished(newest), now) if newest else None
-    failures = [
-        store.failed_attempt.completed if store.failed_attempt else None,
-        parse_time(store.recorded_failure.finished) if store.recorded_failure else None,
-    ]
-    failed_at = max(filter(None, failures), default=None)
+    failed_at = store.failed_at
     next_run = policy.next_run(now)
     return {
         "assessment": state.assessment,

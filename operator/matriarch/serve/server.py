@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from aiohttp import web
 
+from matriarch.common import exposition
 from matriarch.common.console import note, printable
 from matriarch.common.database_url import is_sqlite_url, sqlite_path
 from matriarch.common.errors import MatriarchError, Refused
@@ -22,16 +23,19 @@ from matriarch.local.configuration import NO_KEY, Settings
 from matriarch.local.insights import history_path, open_source
 from matriarch.local.stores import create_directory
 from matriarch.reports.health import Assessment
+from matriarch.serve import metrics
 from matriarch.serve.access import LAUNCH_PATH, Access
 from matriarch.serve.backend import LocalBackend
 from matriarch.serve.database import Database
 from matriarch.serve.discovery import Announcement
 from matriarch.serve.listening import Listening, serving
 from matriarch.serve.schedule import run_schedule
+from matriarch.serve.watch import watching
 from matriarch.settings.project import Project
 from matriarch.settings.stores import NO_STORE
 from matriarch.web.routes import OPEN_ON_LOOPBACK
 
+METRICS = "/metrics"  # open on loopback, since it says less than the health route
 SAMPLE_SECONDS = 10.0
 _EXIT_SECONDS = 1.0  # for cleaning up, after the last commits could not be stored
 
@@ -43,10 +47,11 @@ async def serve(settings: Settings, listening: Listening, token: Callable[[], st
     for spec in settings.stores:
         create_directory(spec)
     async with local_backend(settings) as backend:
-        access = Access(token=token, open_paths=OPEN_ON_LOOPBACK)
+        access = Access(token=token, open_paths={*OPEN_ON_LOOPBACK, METRICS})
         announcement = Announcement(access)
         app = application(backend, access, announcement, listening)
-        async with serving(app, listening) as bound, backend.continuous.running():
+        watch = watching(settings, backend.repository, f"Database/{backend.name}")
+        async with serving(app, listening) as bound, watch, backend.continuous.running():
             announcement.save(settings.url, bound)
             _announce_backups(settings, backend)
             _announce_addresses(settings, backend, replace(listening, port=bound), access)
@@ -61,7 +66,16 @@ def application(
     backend: LocalBackend, access: Access, announcement: Announcement, listening: Listening
 ) -> web.Application:
     """Return every route of the server."""
+
+    async def get_metrics(request: web.Request) -> web.Response:
+        access.admit(request)
+        state = await backend.health.read(may_be_stale=True)
+        running = backend.repository.operations.running
+        found = metrics.collect(backend.name, state, is_backing_up=running is not None and running.kind == "Backup")
+        return web.Response(text=found.render(), headers={"Content-Type": exposition.CONTENT_TYPE})
+
     app = access.application(backend, listening, waits_for_restores=True)
+    app.router.add_get(METRICS, get_metrics)
     app.router.add_post(LAUNCH_PATH, announcement.answer)
     return app
 

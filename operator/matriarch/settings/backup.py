@@ -61,6 +61,12 @@ RETENTION_NAMES = ("BACKUP_RETENTION_DAYS", "BACKUP_KEEP_WEEKLY", "BACKUP_KEEP_M
 DEFAULT_SCHEDULE = "0 2 * * *"
 SYNC_INTERVAL = "REPLICATION_SYNC_INTERVAL"
 _AZURE_CREDENTIALS = ("BACKUP_AZURE_KEY", "BACKUP_AZURE_SAS_TOKEN", "BACKUP_AZURE_CONNECTION_STRING")
+STORE_SECRETS = (
+    frozenset({"BACKUP_S3_ACCESS_KEY", "BACKUP_S3_SECRET_KEY"}),
+    frozenset({"BACKUP_GCS_KEY_FILE"}),
+    frozenset(_AZURE_CREDENTIALS),
+)
+"""The variables with the credentials of each kind of store."""
 
 # The CLI does not depend on the API's models. A test compares this with `api.backup.rules`.
 CRON_FORM = r"^[0-9*,/-]+[ \t]+[0-9*,/-]+[ \t]+[0-9*,/LWlw-]+[ \t]+[0-9A-Za-z*,/-]+[ \t]+[0-9A-Za-z*,/#-]+$"

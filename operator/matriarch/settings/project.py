@@ -261,8 +261,8 @@ class Project:
                         variables[path] = read_values(directory / ".env", path)
         return variables
 
-    def require_database(self, flag: str | None) -> DatabaseChoice:
-        if (choice := self.database(flag)) is None:
+    def require_database(self, flag: str | None, *, quiet: bool = False) -> DatabaseChoice:
+        if (choice := self.database(flag, quiet=quiet)) is None:
             raise Refused(NO_DATABASE, reason="Usage")
         return choice
 

@@ -62,6 +62,7 @@ def problems(project):
 
 
 def served_reasons(serve):
+    serve.call("GET", "/api/database/backup")  # A listing reads the bucket at once.
     _, health = serve.call("GET", "/api/database/health")
     return [problem["reason"] for problem in health["assessment"]["problems"]]
 

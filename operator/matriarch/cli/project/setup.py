@@ -128,7 +128,7 @@ async def _assess() -> Assessment:
     from matriarch.cli.serve.settings import read_settings
     from matriarch.serve.server import assess_once
 
-    return await assess_once(read_settings(ServeOptions()))
+    return await assess_once(read_settings(ServeOptions(), quiet=True))
 
 
 def _is_another_application(project: Project) -> bool:

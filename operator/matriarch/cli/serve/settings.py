@@ -18,6 +18,7 @@ from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.local.configuration import BackupPolicy, Settings
 from matriarch.local.health.key_watch import KeyWatch
+from matriarch.local.health.settings_watch import SettingsWatch
 from matriarch.migrations.known_tools import PRISMA_MIGRATIONS
 from matriarch.migrations.project_tool import detect_tool
 from matriarch.repository.crypto.keys import Kek
@@ -25,6 +26,7 @@ from matriarch.repository.spec import StoreSpec
 from matriarch.settings import stores, variables
 from matriarch.settings.backup import (
     DEFAULT_SCHEDULE,
+    NAMES,
     RETENTION_NAMES,
     SYNC_INTERVAL,
     parse_cron,
@@ -42,10 +44,10 @@ _POLICY_NAMES = (
 )
 
 
-def read_settings(options: ServeOptions) -> Settings:
-    """Raises Refused for an invalid setting."""
+def read_settings(options: ServeOptions, *, quiet: bool = False) -> Settings:
+    """Raises Refused for an invalid setting. `quiet` is for a command that has already named its database."""
     everything = Project.find()
-    database = everything.require_database(options.url)
+    database = everything.require_database(options.url, quiet=quiet)
     project = everything.beside_flags() if options.store and not database.file else everything
     specs, overridden = _stores(project, options)
     overridden += [name for name in everything.names("BACKUP_") if not project.lookup(name)]
@@ -72,8 +74,28 @@ def read_settings(options: ServeOptions) -> Settings:
         restore_command=_restore_command(options, specs[0]) if specs else None,
         key_watch=KeyWatch(project, options.key_file or ()) if encrypts else None,
         notifier=read_notifier(project, options.notify_url),
+        settings_watch=SettingsWatch(project, database, _without_effect(options, policy, specs)),
         unused=tuple(stores.unused_settings(everything, overridden)),
     )
+
+
+def _without_effect(options: ServeOptions, policy: BackupPolicy, specs: tuple[StoreSpec, ...]) -> set[str]:
+    """Return the variables that a restart with the same options would not use."""
+    is_ignored = {
+        "BACKUP_NOTIFY_URL": options.notify_url is not None,
+        "BACKUP_CONTINUOUS": options.continuous,
+        "BACKUP_ENCRYPTION": options.unencrypted,
+        "BACKUP_STORE": options.store is not None,
+        "BACKUP_LOCAL": options.store is not None,
+        "MATRIARCH_MIGRATIONS": options.migrations is not None,
+        "MATRIARCH_TOOL": options.tool is not None,
+        SYNC_INTERVAL: not policy.continuous,
+    }
+    names = {name for name, ignored in is_ignored.items() if ignored}
+    if options.store is not None and (bucket := specs[0].bucket) is not None:
+        of_buckets = {name for name in NAMES if name.startswith(stores.BUCKET_PREFIXES)}
+        names |= {name for name in of_buckets if not name.startswith(f"BACKUP_{bucket.kind.upper()}_")}
+    return names
 
 
 def _sync_interval(project: Project) -> float:

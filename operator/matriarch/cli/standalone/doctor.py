@@ -88,8 +88,9 @@ async def diagnose(subject: Subject, areas: Sequence[Area]) -> Diagnosis:
 async def _assess_project(subject: Subject) -> Assessment | None:
     if not subject.is_project or subject.url is None:
         return None
+    options = ServeOptions(endpoint=subject.endpoint, migrations=subject.migrations)
     try:
-        return await assess_once(read_settings(ServeOptions(endpoint=subject.endpoint, migrations=subject.migrations)))
+        return await assess_once(read_settings(options, quiet=True))
     except Refused:  # A setting is invalid. The checks report it, if it concerns them.
         return None
 

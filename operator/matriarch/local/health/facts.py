@@ -13,6 +13,7 @@ from matriarch.common.errors import Corrupt, MatriarchError
 from matriarch.common.reasons import Reason
 from matriarch.decide.conditions import Condition
 from matriarch.decide.health.assessment import Node
+from matriarch.decide.objects import parse_time
 from matriarch.local.health.store_reader import StoreContents
 from matriarch.local.outcomes import FailedBackup
 
@@ -75,6 +76,13 @@ class StoreFacts:
     @property
     def failed_attempt(self) -> Attempt | None:
         return next((attempt for attempt in self.attempts if attempt.state == "Failed"), None)
+
+    @property
+    def failed_at(self) -> datetime | None:
+        """When the last failed backup of any process ended."""
+        attempt = self.failed_attempt.completed if self.failed_attempt else None
+        recorded = parse_time(self.recorded_failure.finished) if self.recorded_failure else None
+        return max(filter(None, (attempt, recorded)), default=None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

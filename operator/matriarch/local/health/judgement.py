@@ -60,6 +60,8 @@ async def judge(settings: Settings, facts: Facts) -> Judgement:
     found += conditions.lost_change_conditions(contents)
     found += conditions.earlier_damage_conditions(facts.stores, policy, now)
     found += conditions.maintenance_conditions(outcomes.load_result(url, "maintenance", RunReport))
+    if settings.settings_watch is not None and settings.settings_watch.condition is not None:
+        found.append(settings.settings_watch.condition)
 
     ranges = [each for store in facts.stores for each in store.contents.ranges(store.address, now)]
     latest = choose_latest(ranges)

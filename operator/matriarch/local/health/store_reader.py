@@ -20,6 +20,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.decide.backup.emptied import Emptying
 from matriarch.decide.backup.losses import Loss
 from matriarch.decide.recovery.ranges import Range, choose_latest
+from matriarch.local import outcomes
 from matriarch.local.configuration import BackupPolicy, Settings
 from matriarch.local.health.earlier_versions import advise_earlier_versions
 from matriarch.local.health.loss_watch import LossWatch
@@ -108,6 +109,9 @@ class StoreReader:
         self.spec = spec
         self.address = address(spec)
         self.contents = Cached(self._read_store, STORE_MAX_AGE, idle_factor=0)
+        self.is_watched = False
+        """Whether a background task keeps `contents` current, so that a health request need not read the store."""
+        self._last_use = outcomes.last_store_use(spec)
         self._downloads = ManifestCache()  # from one reading to the next
         # Opened on first use, so that missing credentials do not stop the backups to other stores.
         self.open_folder: OpenStore = cache(
@@ -128,7 +132,15 @@ class StoreReader:
             return StoreContents(problem=f"{self.address} did not respond in time.", readable=False)
 
     async def recent_contents(self) -> StoreContents:
-        return await self.contents.latest(STORE_TIMEOUT) or await self.contents.get()
+        return await self.last_contents(wait=STORE_TIMEOUT)
+
+    async def last_contents(self, *, wait: float | None) -> StoreContents:
+        """If a new reading takes longer than `wait` seconds, return the previous one."""
+        if self.is_watched and (use := outcomes.last_store_use(self.spec)) != self._last_use:
+            self._last_use = use  # That command may have stored a backup, or have found damage.
+            self.contents.invalidate()
+        previous = await self.contents.latest(wait, may_be_old=self.is_watched) if wait is not None else None
+        return previous or await self.contents.get(may_be_old=self.is_watched)
 
     async def _read_store(self) -> StoreContents:
         try:

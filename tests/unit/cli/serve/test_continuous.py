@@ -65,7 +65,7 @@ async def test_failed_worker_is_reported_and_restarted(settings, monkeypatch):
     monkeypatch.setattr(continuous, "RESTART_SECONDS", 0.01)
     operations = Operations(lambda _: None)
     backup = continuous.ContinuousBackup(
-        settings({}, continuous=True), SimpleNamespace(name="a"), SimpleNamespace(operations=operations)
+        settings({}, continuous=True), SimpleNamespace(name="a", address="a.db"), SimpleNamespace(operations=operations)
     )
     async with asyncio.timeout(30), backup.running():
         while not operations.events:  # noqa: ASYNC110

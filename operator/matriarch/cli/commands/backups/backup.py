@@ -107,7 +107,7 @@ async def _assess(options: BackupOptions) -> Assessment:
         key_file=options.key_file,
         unencrypted=options.unencrypted,
     )
-    return await assess_once(read_settings(same_backups))
+    return await assess_once(read_settings(same_backups, quiet=True))
 
 
 def _warn_of_other_server(source: DatabaseChoice) -> None:
