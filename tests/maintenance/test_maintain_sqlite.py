@@ -89,6 +89,13 @@ def test_a_long_writer_and_a_closed_window_stop_the_clean_up(database, monkeypat
     assert database.execute("SELECT count(*) FROM Session").get == 1
 
 
+def test_dry_run_of_analyze_needs_no_write_with_several_indexed_tables(database):
+    database.execute("CREATE INDEX by_time ON Session (expires); CREATE TABLE Account (name TEXT UNIQUE)")
+    result = run(database, "analyze", dry_run=True)
+    assert result.outcome != "failed", result
+    assert not database.table_exists("main", "sqlite_stat1")
+
+
 def test_statistics_are_gathered_only_when_they_are_stale(database):
     database.execute("CREATE INDEX by_time ON Session (expires); INSERT INTO Session VALUES (1, 1), (2, 2)")
     assert run(database, "analyze", dry_run=True).gains == {}

@@ -55,6 +55,9 @@ class SqliteDatabase:
         await apply_cleanup(table, cleanup, result, dry_run=self.task.dry_run)
 
     async def analyze(self, pace: Pace, result: TaskResult, *, thorough: bool) -> None:
+        if self.task.dry_run and not thorough:  # SQLite takes the write lock even to list several such tables.
+            result.log("Would run ANALYZE on each table whose statistics are missing or outdated.")
+            return
         for statement in await self._step(partial(_analyze_statements, thorough=thorough)):
             if self.task.dry_run:
                 result.log(f"Would run {statement}.")
