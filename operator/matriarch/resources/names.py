@@ -41,6 +41,7 @@ over the same data.
 COMPARE = "matriarch.dev/compare"
 REPAIR = "matriarch.dev/repair"
 RESTART = "matriarch.dev/restart"
+DRILL = "matriarch.dev/drill"
 SWITCHOVER = "matriarch.dev/switchover"
 ROLE_LABEL = "matriarch.dev/role"
 SYNC = "matriarch.dev/sync"

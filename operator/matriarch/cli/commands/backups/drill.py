@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import tempfile
 import time
@@ -13,29 +12,19 @@ from typing import Any
 import typer
 
 from matriarch.backup.postgresql.drill import run as engine
-from matriarch.backup.postgresql.drill.job_handlers import summarize_drill
-from matriarch.backup.sqlite import drill as sqlite_engine
 from matriarch.cli import modes, terminal
 from matriarch.cli.backup_options import DrillOptions
 from matriarch.cli.kubernetes.cluster import call, poll
-from matriarch.cli.standalone.backups.archive_drill import drill_archive
 from matriarch.cli.standalone.context import StoreAccess, format_progress
 from matriarch.cli.terminal import Exit, ProgressNotes, show_result
 from matriarch.common import console
-from matriarch.common.cancellation import in_thread
 from matriarch.common.console import note, warn
 from matriarch.common.errors import Refused, Unavailable
-from matriarch.common.reasons import Reason
-from matriarch.common.stalls import DAY, MAX_RUN_SECONDS, time_limit
-from matriarch.jobs.drill_spec import DrillQuery, DrillResult, DrillTask
-from matriarch.jobs.spec import JobSpec
+from matriarch.common.stalls import DAY, MAX_RUN_SECONDS
 from matriarch.kube.client import Kube, Object
-from matriarch.local.outcomes import recording_drill
-from matriarch.local.restore.sqlite import with_later_changes
-from matriarch.repository.spec import ClusterIdentity
+from matriarch.local.restore import drill as drills
+from matriarch.resources import names
 from matriarch.settings.project import Project
-
-ANNOTATION = "matriarch.dev/drill"
 
 
 def drill(name: str, options: DrillOptions) -> None:
@@ -49,7 +38,7 @@ def drill(name: str, options: DrillOptions) -> None:
                 reason="NotFound",
             )
         request_id = f"{time.time_ns() // 1_000_000}"  # unique for each request
-        await kube.patch("BackupSchedule", namespace, name, {"metadata": {"annotations": {ANNOTATION: request_id}}})
+        await kube.patch("BackupSchedule", namespace, name, {"metadata": {"annotations": {names.DRILL: request_id}}})
         note(f"requested a drill of {name}")
         return await _wait(kube, namespace, name, request_id, options.timeout) if options.wait else None
 
@@ -95,63 +84,23 @@ def run_local_drill(context: typer.Context, options: DrillOptions) -> None:
     databases = [options.database] if modes.given(context, "database") else None
     access = StoreAccess.for_reading(options, options.backup_id, databases=databases, only_own=databases is None)
     is_own_newest = options.store is None and options.backup_id == "latest" and databases is None
-    own_url = _project_url() if is_own_newest else None
+    request = drills.Request(
+        own_url=_project_url() if is_own_newest else None,
+        allow_unencrypted=options.allow_unencrypted,
+        database=options.database if databases else None,
+        queries=tuple(options.query or ()),
+        replays=options.wal_archive,
+        heapallindexed=options.heapallindexed,
+        scratch=(options.folder or Path(tempfile.gettempdir())).absolute(),
+        timeout=options.timeout,
+        on_sqlite=lambda: modes.refuse(context, modes.DRILL_SQLITE),
+    )
     clock = engine.Clock()
-    keys = access.keys
-    stop = access.stop
-
-    async def work() -> tuple[DrillResult, str]:
-        if drilled := await drill_archive(access, databases, options, clock, own_url):
-            return drilled
-        store = await asyncio.to_thread(access.open_cluster)
-        opened = await asyncio.to_thread(access.find_backup, None, allow_unencrypted=options.allow_unencrypted)
-        state = None
-        if opened.body.sqlite is not None:
-            source = await in_thread(
-                lambda: with_later_changes(access, opened, allow_unencrypted=options.allow_unencrypted)
-            )
-            store = source.store
-            opened = source.opened
-            state = source.state
-        names = [entry.name for entry in opened.details.databases]
-        database = names[0] if len(names) == 1 and not modes.given(context, "database") else options.database
-        task = DrillTask(
-            backup=opened.body.name,  # pin the name, because another backup may become the latest
-            method=opened.body.kind,
-            folder=str((options.folder or Path(tempfile.gettempdir())).absolute()),
-            manifest_sha256=opened.manifest.sha256,
-            archive=options.wal_archive,
-            queries=tuple(
-                DrillQuery(name=str(number), sql=text, database=database)
-                for number, text in enumerate(options.query or (), 1)
-            ),
-            amcheck="heapallindexed" if options.heapallindexed else "structure",
-            timeout=MAX_RUN_SECONDS if options.timeout is None else options.timeout,
-            allow_unencrypted=options.allow_unencrypted,
-        )
-        with recording_drill(own_url, opened.body.name):
-            if opened.body.sqlite is not None:
-                modes.refuse(context, modes.DRILL_SQLITE)
-                result = await in_thread(lambda: sqlite_engine.drill(task, store, keys, clock, stop, state))
-                return result, sqlite_engine.summarize_drill(result)
-            # A drill writes nothing to the store, so it needs no identity.
-            identity = ClusterIdentity(namespace="", name="", uid="")
-            job_spec = JobSpec(task="drill", cluster=identity, store=access.cluster_spec, drill=task)
-            result = await engine.drill(job_spec, task, store, keys, clock, stop)
-            return result, summarize_drill(result, task.method)
-
-    async def limited() -> tuple[DrillResult, str]:
-        if options.timeout is not None:
-            return await work()
-        try:
-            async with time_limit(None, clock, stop):
-                return await work()
-        except TimeoutError as error:
-            raise Refused(f"{error}. Check the store and the disk.", reason=Reason.TIMED_OUT) from None
-
-    result, summary = terminal.run(limited(), line=lambda: format_progress(clock), stop=stop.set)
+    _ = access.keys  # Refuse a bad key before the drill starts.
+    work = drills.drill(access, request, clock)
+    outcome = terminal.run(work, line=lambda: format_progress(clock), stop=access.stop.set)
     warn(*clock.warnings)
-    show_result(result, console.printable(summary), as_json=options.as_json)
+    show_result(outcome.result, console.printable(outcome.summary), as_json=options.as_json)
 
 
 def _project_url() -> str | None:
