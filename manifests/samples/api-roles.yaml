@@ -63,8 +63,8 @@ rules:
     resources: [databases]
     verbs: [list]
 ---
-# In addition to database-viewer: backs up, restores, promotes, synchronizes and cancels statements. Creating Restores
-# and patching clusters let a user replace data, and run any image with any Secret in the namespace. Bind this Role only
+# In addition to database-viewer: backs up, restores, drills, promotes, synchronizes and cancels statements. Creating
+# Restores and patching let a user replace data, and run any image with any Secret in the namespace. Bind this Role only
 # to accounts that you would give the `edit` role.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -75,5 +75,5 @@ rules:
     resources: [backups, restores]
     verbs: [create]
   - apiGroups: [matriarch.dev]
-    resources: [databaseclusters]
+    resources: [databaseclusters, backupschedules]
     verbs: [patch]

@@ -27,7 +27,12 @@ def test_a_lost_table_and_a_lost_database_are_restored(target: Postgres, tmp_pat
         assert (health["cluster"], health["engine"], health["status"]) == ("my-shop", "postgresql", "healthy")
         assert server.get("/api/database/insights")["hasQueryText"]
         assert server.get("/api/database/metrics")["points"][0]["maxConnections"] > 0
-        assert server.refusal("POST", BACKUPS, {**RESTORE, "target": "copy"}) == (400, "Unsupported")
+        server.finish({**RESTORE, "target": "copy"})
+        assert target.sql("SELECT n FROM t", database="copy") == [(1,)]
+        for taken in ("copy", "postgres"):
+            assert server.refusal("POST", BACKUPS, {**RESTORE, "target": taken}) == (409, "TargetExists")
+        for invalid in ({}, {"time": "2027-01-01 10:00"}, {"time": 5}, {"to": "latest", "xid": "7"}):
+            assert server.refusal("POST", BACKUPS, {**RESTORE, "recoveryTarget": invalid}) == (400, "BadRequest")
         assert server.refusal("POST", f"{REPLICATION}/promote", {"nodeId": "slave-1"}) == (400, "Unsupported")
 
         target.sql("DROP TABLE t", database="my_shop")
@@ -37,6 +42,9 @@ def test_a_lost_table_and_a_lost_database_are_restored(target: Postgres, tmp_pat
 
         target.sql("DROP DATABASE my_shop WITH (FORCE)")
         wait("the loss", lambda: server.call("GET", "/api/database/health")[0] == 503 or None, timeout=30)
+        server.finish({**RESTORE, "target": "second-copy"})
+        (copy, _) = sorted(server.get("/api/database/recovery")["copies"], key=lambda copy: copy["name"])
+        assert copy["tables"] == [{"name": "t", "rows": 1}]
         server.finish(RESTORE)
         assert target.sql("SELECT n FROM t", database="my_shop") == [(1,)]
 

@@ -74,6 +74,7 @@ class ProgressTracker:
     note: str = ""
     reused: int = 0  # bytes reused from another directory instead of downloaded; not reset between steps
     warnings: list[str] = field(default_factory=list)  # non-fatal problems of a restore; also not reset
+    table_rows: dict[str, int] = field(default_factory=dict)  # as a restore has counted them; also not reset
     _warning_reasons: dict[str, str] = field(default_factory=dict)
     throttle: Throttle | None = None
     _begun: float = field(default_factory=time.monotonic)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
@@ -71,7 +72,8 @@ class Settings:
     allow_cancel: bool = False
     databases: tuple[str, ...] = ()  # empty: those that the URL selects
     is_project: bool = False  # The URL is the application's own, from the settings.
-    restore_command: str | None = None
+    command_options: Mapping[str, str] = field(default_factory=dict, compare=False)
+    """By command, the options with which it reaches this database and its stores. A project needs none."""
     notifier: Notifier | None = None
     key_watch: KeyWatch | None = field(default=None, compare=False)
     settings_watch: SettingsWatch | None = field(default=None, compare=False)

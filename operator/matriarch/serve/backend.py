@@ -26,12 +26,13 @@ from matriarch.serve.database import Database
 from matriarch.serve.health import HealthReader
 from matriarch.serve.operations import Operation
 from matriarch.serve.overview import backup_health, overview
+from matriarch.serve.recovery import RecoveryReader
 from matriarch.serve.responses import NAMESPACE
 from matriarch.web import models
 from matriarch.web.backend import NodeAction, Selection
 from matriarch.web.requests import ResourceRequest
-from matriarch.web.responses import timestamp
 from matriarch.web.reviews import MaintenanceReview, SecurityReview
+from matriarch.web.routes import RECOVERY
 
 T = TypeVar("T")
 STATE_MAX_AGE = 1.0  # seconds
@@ -58,6 +59,7 @@ class LocalBackend:
         self._database = database
         self._source = source
         self._operations = self.repository.operations
+        self._recovery = RecoveryReader(self.name, settings, database, self.repository)
         self._starting_restore = asyncio.Lock()
         self._migrations = self._cached_read(partial(migrations.read_state, settings), STATE_MAX_AGE)
         self.health = HealthReader(
@@ -89,14 +91,19 @@ class LocalBackend:
         clusters = [(await self.overview(Selection()))["summary"]] if namespace in (None, NAMESPACE) else []
         return {"allNamespaces": namespace is None, "clusters": clusters}
 
+    async def deleted_clusters(self, namespace: str | None) -> models.DeletedClusters:
+        return {"clusters": []}
+
     async def permissions(self, selection: Selection) -> models.Permissions:
         self._require_own_cluster(selection)
+        has_backups = bool(self._settings.stores) and not self._settings.backups.lacks_key
         return {
             "view": True,
             "queryText": True,
             "events": True,
-            "backup": bool(self._settings.stores) and not self._settings.backups.lacks_key,
+            "backup": has_backups,
             "restore": self._settings.allow_restore,
+            "drill": has_backups,
             "promote": False,
             "sync": False,
             "cancel": self._settings.allow_cancel and self._database.engine != "sqlite",
@@ -151,37 +158,7 @@ class LocalBackend:
 
     async def recovery(self, selection: Selection) -> models.Recovery:
         self._require_own_cluster(selection)
-        stored = await self.repository.stored()
-        stores = {store for store, _ in stored}
-        all_contents = [await store.contents.get() for store in stores]
-        good = [manifest for contents in all_contents for manifest in contents.good]
-        good += [backup.manifest for contents in all_contents for backup in contents.others if backup.is_good]
-        in_bucket = any(backup.is_good and store.spec.local is None for store, backup in stored)
-        policy = self._settings.backups
-        times = sorted(map(responses.finished, good))
-        schedules: list[models.Schedule] = []
-        if policy.cron is not None and (next_run := policy.next_run(datetime.now(UTC))) is not None:
-            schedules.append(
-                {
-                    "name": SCHEDULE,
-                    "cron": policy.cron,
-                    "timeZone": "UTC",
-                    "suspended": policy.lacks_key,
-                    "nextRun": timestamp(next_run),
-                }
-            )
-        return {
-            "cluster": self.name,
-            "namespace": NAMESPACE,
-            "windows": [],
-            "oldestBackupAt": times[0] if times else None,
-            "newestBackupAt": times[-1] if times else None,
-            "schedules": schedules,
-            "drills": [],
-            "onlyLocal": bool(good) and not in_bucket,
-            "restoreCommand": self._settings.restore_command,
-            "restores": [responses.restore(self.name, operation) for operation in self._operations.of_kind("Restore")],
-        }
+        return await self._recovery.read()
 
     async def backup(self, namespace: str | None, name: str) -> models.Backup:
         self._require_own_cluster(Selection(namespace))
@@ -205,9 +182,7 @@ class LocalBackend:
 
     async def submit(self, selection: Selection, request: ResourceRequest) -> models.Backup | models.Restore:
         self._require_own_cluster(selection)
-        operation = Operation(
-            request.kind, request.kept_name or request.new_name(self.name, datetime.now(UTC)), request.digest
-        )
+        operation = self._new_operation(request)
         if request.action == "create":
             operation.is_anonymous = request.is_anonymous
             if request.is_anonymous and self._earlier_operation(request) is None:
@@ -219,6 +194,14 @@ class LocalBackend:
         async with self._starting_restore:  # A repeated request must find the operation of the first.
             started = self._earlier_operation(request) or await self.repository.start_restore(operation, request.given)
         return responses.restore(self.name, started)
+
+    async def start_drill(self, selection: Selection, request: ResourceRequest) -> models.DrillRequest:
+        self._require_own_cluster(selection)
+        if request.given.get("schedule", SCHEDULE) != SCHEDULE:
+            raise Refused(f"This server has only the schedule {SCHEDULE}.", reason="BadRequest")
+        if self._earlier_operation(request) is None:
+            self.repository.start_drill(self._new_operation(request))
+        return {"schedule": SCHEDULE, "watch": RECOVERY}
 
     async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation:
         self._require_own_cluster(selection)
@@ -289,6 +272,10 @@ class LocalBackend:
     def _require_own_cluster(self, selection: Selection) -> None:
         if selection.namespace not in (None, NAMESPACE) or selection.cluster not in (None, self.name):
             raise Refused(f"This server has only the cluster {self.name} in namespace {NAMESPACE}.", reason="NotFound")
+
+    def _new_operation(self, request: ResourceRequest) -> Operation:
+        name = request.kept_name or request.new_name(self.name, datetime.now(UTC))
+        return Operation(request.kind, name, request.digest)
 
     def _earlier_operation(self, request: ResourceRequest) -> Operation | None:
         """Return the operation of an earlier request with the same Idempotency-Key."""

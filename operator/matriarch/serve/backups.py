@@ -1,4 +1,4 @@
-"""Start the backups, restores and retention of `matriarch serve`."""
+"""Start the backups, restores, drills and retention of `matriarch serve`."""
 
 from __future__ import annotations
 
@@ -17,11 +17,13 @@ from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.common.plural import counted
 from matriarch.common.progress import ProgressTracker, size
 from matriarch.common.reasons import Reason
+from matriarch.decide.backup.choice import parse_target
+from matriarch.decide.restore.pitr import Target
 from matriarch.jobs.spec import BackupTask
 from matriarch.local import backup, retention
 from matriarch.local.configuration import NO_KEY, Settings
 from matriarch.local.health.preconditions import check_next_backup
-from matriarch.local.health.store_reader import StoreReader
+from matriarch.local.health.store_reader import StoreContents, StoreReader
 from matriarch.local.notification import Assess, BackupReport
 from matriarch.local.outcomes import record_failed_backup
 from matriarch.local.ownership.backups import select_expirable
@@ -32,7 +34,7 @@ from matriarch.repository.spec import Retention
 from matriarch.repository.stored_backup import StoredBackup
 from matriarch.serve.database import Database, refuse_options
 from matriarch.serve.operations import Operation, Operations
-from matriarch.serve.restore import Restore
+from matriarch.serve.restore import Restore, run_drill
 from matriarch.serve.stores import ServedStores
 from matriarch.settings.project import Project
 from matriarch.settings.stores import NO_STORE
@@ -42,6 +44,7 @@ SCHEDULE = "serve"
 """The schedule's name in manifests. Retention deletes only backups that carry it, or ANONYMOUS."""
 ANONYMOUS = "serve-anonymous"
 """Takes the schedule's place in backups that were requested without a key, as any local user can."""
+MAX_COPY_NAME = 63
 STORE_TIMEOUT = 20.0  # seconds; one store that hangs must not make a restore from another time out
 PRECONDITIONS_MAX_AGE = 30.0  # seconds; each run queries the catalogs, and tries a write to the store
 
@@ -86,14 +89,18 @@ class Backups:
         if self._settings.is_project:
             require_current_database(Project.find(), self._settings.url)
 
-    async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
-        """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
+    async def readable_contents(self) -> dict[StoreReader, StoreContents]:
+        """Return the contents of the stores that respond. Raises Unavailable if none does."""
         limit = STORE_TIMEOUT if len(self.stores) > 1 else None
         by_store = await asyncio.gather(*(store.contents_within(limit) for store in self.stores))
         if by_store and not any(contents.readable for contents in by_store):
             raise Unavailable(str(by_store[0].problem), reason="StoreUnavailable")
+        return {store: contents for store, contents in zip(self.stores, by_store, strict=True) if contents.readable}
+
+    async def stored(self) -> list[tuple[StoreReader, StoredBackup]]:
+        """Return the backups of the stores that respond, newest first. Raises Unavailable if none does."""
         lists: list[list[tuple[StoreReader, StoredBackup]]] = []
-        for store, contents in zip(self.stores, by_store, strict=True):
+        for store, contents in (await self.readable_contents()).items():
             lists.append([(store, stored) for stored in contents.backups])
             lists.append([(store, stored) for stored in contents.others])
             lists.append([(store, stored) for stored in contents.foreign])
@@ -225,16 +232,18 @@ class Backups:
 
     async def start_restore(self, operation: Operation, options: Mapping[str, Any]) -> Operation:
         """Raises Refused if the options do not apply, the backup is unknown, or a requested operation is running."""
-        refuse_options(options, ("backupId", "target"))
+        refuse_options(options, ("backupId", "target", "recoveryTarget"))
         if not self.stores:
             raise Refused(NO_STORE, reason="NoStore")
         operation.target = options.get("target")
         operation.requested_backup = options["backupId"]
+        if "recoveryTarget" in options:
+            operation.recovery_target = self._parse_target(options["recoveryTarget"])
         if operation.target is None:
             self._require_current_database()
             url = self._settings.url
         else:
-            url = self._database.copy_url(operation.target)
+            url = await self._free_copy_url(operation.target)
         if not self._gives_way(operation):
             self.operations.require_idle()
         restore = Restore(self._settings, operation, url)
@@ -247,10 +256,33 @@ class Backups:
             restore.abandon()
             raise
 
+    def _parse_target(self, requested: Mapping[str, Any]) -> Target:
+        target = parse_target(requested) if len(requested) == 1 else None
+        if target is None:
+            message = 'recoveryTarget must have one valid field, as in {"time": "2026-03-01T14:05:00Z"}.'
+            raise Refused(message, reason="BadRequest")
+        if self._database.engine == "sqlite" and target.kind not in ("time", "latest"):
+            raise Refused("The recovery target of a SQLite database must be a time.", reason="UnsupportedByEngine")
+        return target
+
+    async def _free_copy_url(self, target: str) -> str:
+        if len(target) > MAX_COPY_NAME:
+            raise Refused(f"target must have at most {MAX_COPY_NAME} characters.", reason="BadRequest")
+        copy = self._database.copy_named(target)
+        if await self._database.has_copy(target):
+            raise Refused(f"{copy.address} already exists: choose another target.", reason="TargetExists")
+        return copy.url
+
     def _gives_way(self, restore: Operation) -> bool:
-        """Return whether a scheduled backup is cancelled for it. A recovery script cannot know the schedule."""
+        """Return whether a scheduled backup or a drill is cancelled for it. A recovery script cannot know of them."""
         running = self.operations.running
-        return restore.target is None and running is not None and running.is_scheduled
+        return restore.target is None and running is not None and (running.is_scheduled or running.kind == "Drill")
+
+    def start_drill(self, operation: Operation) -> Operation:
+        """Raises Refused if there is no store, or another operation is running."""
+        if not self.stores:
+            raise Refused(NO_STORE, reason="NoStore")
+        return self.operations.start(operation, partial(run_drill, self._settings, operation))
 
     async def _apply_retention(self, store: StoreReader, transfer: Transfer, rules: Retention) -> None:
         """Delete a schedule's expired backups. A failure becomes an event, because the backup itself succeeded."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from matriarch.common.errors import Refused
@@ -20,6 +20,18 @@ class Probe(DatabaseState):
     nodes: list[models.Node]
     storage: models.Storage
     mode: str = "alone"
+    file_id: int | None = None  # of a SQLite file. A restore changes it.
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Copy:
+    """A database beside the live one."""
+
+    url: str = field(repr=False)
+    address: str
+    source: str | None = None  # the name of the live PostgreSQL database
+    connect_command: str
+    remove_command: str
 
 
 class Database(Protocol):
@@ -39,8 +51,11 @@ class Database(Protocol):
     def backup_task(self, task: BackupTask, options: Mapping[str, Any]) -> BackupTask:
         """Complete the task with a request's options. Raises Refused if the engine lacks one of them."""
 
-    def copy_url(self, target: str) -> str:
-        """Return where a copy with this name goes. Raises Refused if a backup cannot be restored to it."""
+    def copy_named(self, target: str) -> Copy:
+        """Return where a copy with this name goes. Raises Refused if the name or the database allows none."""
+
+    async def has_copy(self, target: str) -> bool:
+        """Return whether the name is taken. Raises MatriarchError."""
 
 
 def refuse_options(options: Mapping[str, Any], supported: tuple[str, ...]) -> None:

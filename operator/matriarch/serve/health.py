@@ -33,7 +33,7 @@ class LocalState:
     stores: Sequence[StoreFacts]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class HealthReader:
     settings: Settings
     database: Database
@@ -42,11 +42,13 @@ class HealthReader:
     probe: Cached[Probe]
     check: Cached[DataCheck]
     migrations: Cached[list[models.Migration]]
+    _file_id: int | None = None
 
     async def read(self, *, may_be_stale: bool) -> LocalState:
         """With `may_be_stale`, a slow store, integrity check or migration history reports its previous result."""
         result = await self._probe()
         probe = result if isinstance(result, Probe) else None
+        self._forget_replaced_file(probe)
         stores, check, migrations = await asyncio.gather(
             asyncio.gather(*(self._store_facts(store, result, may_be_stale) for store in self.backups.stores)),
             self._check(probe, may_be_stale),
@@ -62,6 +64,15 @@ class HealthReader:
         )
         judged = await judge(self.settings, facts)
         return LocalState(probe, judged.conditions, judged.assessment, judged.worst_store, stores)
+
+    def _forget_replaced_file(self, probe: Probe | None) -> None:
+        """Findings are kept for up to minutes, and must not outlive a restore by another process."""
+        file_id = probe.file_id if probe else None
+        if file_id != self._file_id:
+            self._file_id = file_id
+            self.check.invalidate()
+            for preconditions in self.backups.preconditions.values():
+                preconditions.invalidate()
 
     async def _probe(self) -> Probe | MatriarchError:
         try:

@@ -1,4 +1,4 @@
-"""Run one backup or restore at a time in the background, and remember the latest ones until the server exits."""
+"""Run one backup, restore or drill at a time in the background, and remember the latest ones until the server exits."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from matriarch.common.cancellation import StopFlag
 from matriarch.common.console import note, printable
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.progress import ProgressTracker
+from matriarch.decide.restore.pitr import Target
+from matriarch.jobs.drill_spec import DrillResult
 from matriarch.repository.manifest import Manifest
 from matriarch.web import models
 from matriarch.web.responses import timestamp
@@ -24,11 +26,13 @@ log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Operation:
-    kind: str  # Backup or Restore
+    kind: str  # Backup, Restore or Drill
     name: str
     digest: str = ""  # of the request, to recognize a repeat
     target: str | None = None  # the name of a restored copy
     requested_backup: str = ""  # the `backupId` of a restore
+    recovery_target: Target | None = None
+    drilled: DrillResult | None = None
     manifest: Manifest | None = None  # the backup that was made, or that is being restored
     is_scheduled: bool = False
     is_anonymous: bool = False  # requested without a key

@@ -22,7 +22,7 @@ def overview(name: str, database: Database, state: LocalState) -> models.Overvie
     conditions = [_condition(condition) for condition in state.conditions]
     overall, message = health.overall_health(conditions, state.assessment)
     primary = probe.nodes[0]["name"] if probe.nodes else None
-    good = state.worst_store.contents.good
+    newest = max((finished(store.contents.good[0]) for store in state.stores if store.contents.good), default=None)
     return {
         "assessment": state.assessment,
         "summary": {
@@ -40,7 +40,7 @@ def overview(name: str, database: Database, state: LocalState) -> models.Overvie
                 (lag for node in probe.nodes if (lag := node["lagSeconds"]) is not None), default=None
             ),
             "backupsHealthy": not health.backup_faults(state.assessment),
-            "lastBackupAt": finished(good[0]) if good else None,
+            "lastBackupAt": newest,
             "created": None,
         },
         "conditions": conditions,

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from contextlib import AbstractAsyncContextManager, nullcontext
+import shlex
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from dataclasses import replace
 from typing import Any
 
@@ -17,8 +18,10 @@ from matriarch.jobs.spec import BackupTask
 from matriarch.local.health.facts import DataCheck
 from matriarch.local.health.replication import ReplicationState, read_replication
 from matriarch.local.transfer import selected_databases
-from matriarch.serve.database import Probe, node, refuse_options
-from matriarch.sql.server import Server
+from matriarch.postgres.sql import quote
+from matriarch.serve.database import Copy, Probe, node, refuse_options
+from matriarch.sql.server import NoDatabase, Server, Session
+from matriarch.sql.url import public_url, with_database
 from matriarch.web import models
 
 PROBE_TIMEOUT = 5.0  # seconds
@@ -50,7 +53,9 @@ _REPLICAS = """
 class PostgresDatabase:
     engine: models.Engine = "postgresql"
 
-    def __init__(self, server: Server, databases: tuple[str, ...] = ()) -> None:
+    def __init__(self, url: str, databases: tuple[str, ...] = ()) -> None:
+        server = Server.from_url(url)
+        self._url = url
         self.name = server.database or "postgres"
         self.address = f"{server.address}/{self.name}"
         self._server = server
@@ -60,19 +65,24 @@ class PostgresDatabase:
     def reading(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    async def probe(self) -> Probe:
+    @asynccontextmanager
+    async def _brief_session(self, database: str) -> AsyncIterator[Session]:
         try:
             async with (
                 asyncio.timeout(PROBE_TIMEOUT),
-                self._server.session(self.name, name="matriarch serve") as session,
+                self._server.session(database, name="matriarch serve") as session,
             ):
-                (server,) = await session.fetch(_SERVER)
-                replicas = await session.fetch(_REPLICAS, server["lsn"])
+                yield session
                 await session.close()  # terminating it would log an error on the server
         except TimeoutError:
             raise Unavailable(f"PostgreSQL at {self.address} did not respond within {PROBE_TIMEOUT:g} s.") from None
         except (asyncpg.PostgresError, asyncpg.InterfaceError, OSError) as error:
             raise Unavailable(f"Cannot query PostgreSQL at {self.address}: {safe_error_text(error)}") from error
+
+    async def probe(self) -> Probe:
+        async with self._brief_session(self.name) as session:
+            (server,) = await session.fetch(_SERVER)
+            replicas = await session.fetch(_REPLICAS, server["lsn"])
         server_node = node(self._server.address, "master-1", "replica" if server["standby"] else "primary")
         server_node["lsn"] = server["lsn"]
         nodes = [server_node, *(_replica(row, number, server_node["name"]) for number, row in enumerate(replicas, 1))]
@@ -110,12 +120,29 @@ class PostgresDatabase:
             raise Refused(f"jobs must be from 1 to {MAX_JOBS}, and needs the directory format.", reason="BadRequest")
         return replace(task, databases=self._databases, form=form, jobs=jobs)
 
-    def copy_url(self, target: str) -> str:
-        raise Refused(
-            "`matriarch serve` restores PostgreSQL only in place. For a copy, run `matriarch restore --store STORE "
-            "--to URL` with the URL of another server.",
-            reason="Unsupported",
+    def copy_named(self, target: str) -> Copy:
+        if len(self._databases) != 1:
+            raise Refused(
+                "The backups have several databases. Copy one with `matriarch restore --database NAME --to URL`.",
+                reason="Unsupported",
+            )
+        url = with_database(self._url, target)
+        return Copy(
+            url=url,
+            address=f"{self._server.address}/{target}",
+            source=self._databases[0],
+            connect_command=shlex.join(["psql", public_url(url)]),
+            remove_command=shlex.join(["psql", public_url(self._url), "-c", f"DROP DATABASE {quote(target)}"]),
         )
+
+    async def has_copy(self, target: str) -> bool:
+        with suppress(NoDatabase):  # The live database may be the one that was lost.
+            return await self._has_database(target, connected_to=self.name)
+        return await self._has_database(target, connected_to="postgres")
+
+    async def _has_database(self, name: str, *, connected_to: str) -> bool:
+        async with self._brief_session(connected_to) as session:
+            return await session.fetchval("SELECT 1 FROM pg_database WHERE datname = $1", name) is not None
 
 
 def _replica(row: asyncpg.Record, number: int, upstream: str) -> models.Node:

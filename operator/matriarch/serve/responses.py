@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from urllib.parse import quote
 
+from matriarch.common.typed_time import to_rfc3339
 from matriarch.decide.migration.deploy_backups import deploy_after_manifest
 from matriarch.repository.manifest import Manifest
 from matriarch.repository.names import parse_timestamp
@@ -71,6 +72,7 @@ def backup(cluster: str, operation: Operation) -> models.Backup:
 
 def restore(cluster: str, operation: Operation) -> models.Restore:
     manifest = operation.manifest  # None until the backup is chosen
+    target = operation.recovery_target
     return {
         "backupId": manifest.body.file if manifest else operation.requested_backup,
         "backup": backup_name(manifest) if manifest else None,
@@ -83,6 +85,7 @@ def restore(cluster: str, operation: Operation) -> models.Restore:
         "created": timestamp(operation.started),
         "started": timestamp(operation.started),
         "completed": timestamp(operation.completed) if operation.completed else None,
+        "recoveryTime": models.Time(to_rfc3339(target.value)) if target and target.kind == "time" else None,
         "safetyBackup": None,
         "steps": [],
         "progress": _progress(operation),

@@ -1,4 +1,4 @@
-"""Run a restore that was requested through the REST API, as `matriarch restore` would."""
+"""Run a restore or a drill that was requested through the REST API, as the command would."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from matriarch.common.cancellation import in_thread
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
+from matriarch.decide.restore.pitr import LATEST
 from matriarch.jobs.result import RestoreResult
 from matriarch.jobs.spec import RestoreTask
 from matriarch.local.configuration import Settings
@@ -23,7 +24,7 @@ from matriarch.serve.stores import ServedStores
 from matriarch.settings.project import Project
 
 CHOICE_WAIT = 30.0  # seconds for which the response waits to learn whether the request names a backup
-_BAD_REQUESTS = (Reason.BACKUP_NOT_FOUND, Reason.BACKUP_AMBIGUOUS)
+_BAD_REQUESTS = (Reason.BACKUP_NOT_FOUND, Reason.BACKUP_AMBIGUOUS, Reason.TARGET_TOO_EARLY, Reason.TARGET_TOO_LATE)
 
 
 class Restore:
@@ -40,13 +41,19 @@ class Restore:
             keep_old=True,
             allow_unencrypted=not settings.backups.encrypt,
         )
-        self._request = Request(url=url, task=task, is_project=is_in_place and settings.is_project)
+        self._request = Request(
+            url=url,
+            task=task,
+            target=operation.recovery_target or LATEST,
+            replays=operation.recovery_target is not None,
+            is_project=is_in_place and settings.is_project,
+        )
         self._sources = ServedStores(settings, operation)
         self._sources.look_for(task.backup, [settings.subject], is_own_required=True)
         self._choosing = asyncio.create_task(self._choose())
 
     async def check(self) -> None:
-        """Raise Refused if the request names no backup. Any other failure is that of the operation."""
+        """Raise Refused for an unknown backup or a time out of reach. Any other failure is that of the operation."""
         await asyncio.wait([self._choosing], timeout=CHOICE_WAIT)
         error = self._choosing.exception() if self._choosing.done() else None
         if isinstance(error, Refused) and error.reason in _BAD_REQUESTS:
@@ -94,3 +101,18 @@ class Restore:
         choice = await postgresql.choose(self._sources, self._request)
         self._operation.manifest = choice.opened.manifest
         return choice.description, partial(postgresql.apply, self._sources, self._request, choice)
+
+
+async def run_drill(settings: Settings, operation: Operation) -> str:
+    """Drill the newest data. The engines are loaded only now."""
+    from matriarch.backup.postgresql.drill.run import Clock
+    from matriarch.local.restore import drill
+
+    operation.tracker = clock = Clock()
+    sources = ServedStores(settings, operation)
+    sources.look_for("latest", [settings.subject], is_own_required=True)
+    await in_thread(sources.choose_store)
+    request = drill.Request(own_url=settings.url, allow_unencrypted=not settings.backups.encrypt)
+    outcome = await drill.drill(sources, request, clock)
+    operation.drilled = outcome.result
+    return " ".join([outcome.summary, *clock.warnings])

@@ -124,9 +124,8 @@ def _open_database(settings: Settings) -> Database:
 
         return SqliteDatabase(sqlite_path(url))
     from matriarch.serve.postgresql import PostgresDatabase
-    from matriarch.sql.server import Server
 
-    return PostgresDatabase(Server.from_url(url), settings.databases)
+    return PostgresDatabase(url, settings.databases)
 
 
 def _announce_backups(settings: Settings, backend: LocalBackend) -> None:

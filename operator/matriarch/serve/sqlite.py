@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 from collections.abc import AsyncIterator, Mapping
 from contextlib import ExitStack, asynccontextmanager
@@ -18,7 +19,7 @@ from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailabl
 from matriarch.insights.sqlite.reader import Reader
 from matriarch.jobs.spec import BackupTask
 from matriarch.local.health.facts import DataCheck
-from matriarch.serve.database import Probe, node, refuse_options
+from matriarch.serve.database import Copy, Probe, node, refuse_options
 from matriarch.sql.sqlite import database
 from matriarch.sql.sqlite.integrity import check_integrity, check_length
 from matriarch.sql.sqlite.live_file import sidecar_path
@@ -61,8 +62,11 @@ class SqliteDatabase:
         size = read_database(self._path, lambda connection: connection.execute(_SIZE).get, timeout=BUSY_TIMEOUT)
         with database.translate_errors(self._path):
             volume = shutil.disk_usage(self._path)
+            file_id = self._path.stat().st_ino
         storage: models.Storage = {"volumeBytes": volume.total, "databaseBytes": size, "freeBytes": volume.free}
-        return Probe(apsw.sqlite_lib_version(), [node(self._path.name, "master-1", "primary")], storage)
+        return Probe(
+            apsw.sqlite_lib_version(), [node(self._path.name, "master-1", "primary")], storage, file_id=file_id
+        )
 
     async def check_data(self) -> DataCheck:
         """Check the pages if the file has changed. This blocks no writer."""
@@ -97,13 +101,21 @@ class SqliteDatabase:
         refuse_options(options, ("method",))
         return task
 
-    def copy_url(self, target: str) -> str:
-        path = self._path.with_name(f"{target}.db")
-        if len(target) > 63:
-            raise Refused("target must have at most 63 characters.", reason="BadRequest")
-        if os.path.lexists(path):
-            raise Refused(f"{path} already exists: choose another target.", reason="TargetExists")
+    def copy_named(self, target: str) -> Copy:
+        path = self._copy_path(target)
         url = f"file:{path}"
         if sqlite_path(url) != path:
             raise Refused(f"No URL names {path}, so restore the copy with the command.", reason="Unsupported")
-        return url
+        files = [path, sidecar_path(path, "-wal"), sidecar_path(path, "-shm")]
+        return Copy(
+            url=url,
+            address=str(path),
+            connect_command=shlex.join(["sqlite3", str(path)]),
+            remove_command=shlex.join(["rm", "-f", *map(str, files)]),
+        )
+
+    async def has_copy(self, target: str) -> bool:
+        return await in_thread(lambda: os.path.lexists(self._copy_path(target)))
+
+    def _copy_path(self, target: str) -> Path:
+        return self._path.with_name(f"{target}.db")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 from dataclasses import dataclass, field
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import parse_qsl, quote, unquote, urlencode
 
 from matriarch.common.database_url import unwrap_url
 from matriarch.common.errors import Refused
@@ -122,6 +122,28 @@ def parse_url(text: str) -> DatabaseUrl:
     schema = query.get("schema") or query.get("search_path", "").partition(",")[0]
     options = query.get("options", "") if prisma_url.has_prisma_parameters(query) else ""
     return DatabaseUrl(settings, secret, schema or None, options)
+
+
+def with_database(text: str, database: str) -> str:
+    """Return the URL of another database on the same server. Raises Refused (BadSpec)."""
+    userinfo, rest = _split_userinfo(_without_scheme(unwrap_url(text)))
+    location, separator, query = rest.partition("?")
+    authority = location.partition("#")[0].partition("/")[0]
+    login = f"{userinfo}@" if userinfo else ""
+    return f"postgresql://{login}{authority}/{quote(database, safe='')}{separator}{query}"
+
+
+def public_url(text: str) -> str:
+    """Return a URL that psql accepts and that may be shown: without the password, and without Prisma's parameters."""
+    settings = parse_url(text).settings
+    query = {name: value for name, value in settings.items() if name in ("host", "port", "sslmode", "sslrootcert")}
+    authority = f"{quote(settings['user'], safe='')}@" if "user" in settings else ""
+    if re.fullmatch(r"[\w.-]+", query.get("host", "")):  # A socket's folder or a list of hosts stays a parameter.
+        authority += query.pop("host")
+        if "port" in query:
+            authority += f":{query.pop('port')}"
+    url = f"postgresql://{authority}/{quote(settings.get('dbname', ''), safe='')}"
+    return f"{url}?{urlencode(query, safe='/', quote_via=quote)}" if query else url
 
 
 def _invalid(cause: str) -> Refused:

@@ -17,7 +17,7 @@ from matriarch.web.backend import Backend
 from matriarch.web.callers import bearer
 from matriarch.web.errors import error_response, problem
 from matriarch.web.limits import Limiter
-from matriarch.web.routes import ACTIVITY, BACKUPS, ROUTES, Route
+from matriarch.web.routes import ACTIVITY, BACKUPS, DRILLS, ROUTES, Route
 
 MAX_BODY = 64 << 10  # bytes
 REQUEST_TIMEOUT = 55.0  # seconds for several calls to a slow API server; proxies commonly give up after 60
@@ -109,7 +109,7 @@ def _retry_advice(request: web.Request) -> str:
         return ""
     if request.path.startswith(ACTIVITY):
         return " The request may have taken effect, and is safe to repeat."
-    if request.path == BACKUPS:
+    if request.path in (BACKUPS, DRILLS):
         return " The request may have taken effect: check the list, or retry with the same Idempotency-Key."
     return " The request may have taken effect: check the replication status before you retry."
 

@@ -30,6 +30,8 @@ class Backend(Protocol):
 
     async def fleet(self, namespace: str | None) -> models.Fleet: ...
 
+    async def deleted_clusters(self, namespace: str | None) -> models.DeletedClusters: ...
+
     async def permissions(self, selection: Selection) -> models.Permissions: ...
 
     async def overview(self, selection: Selection) -> models.Overview:
@@ -51,6 +53,9 @@ class Backend(Protocol):
 
     async def submit(self, selection: Selection, request: ResourceRequest) -> models.Backup | models.Restore:
         """Start a backup or a restore, unless a request with the same Idempotency-Key already did."""
+
+    async def start_drill(self, selection: Selection, request: ResourceRequest) -> models.DrillRequest:
+        """Start a drill, unless a request with the same Idempotency-Key already did."""
 
     async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation: ...
 

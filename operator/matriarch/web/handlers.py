@@ -103,6 +103,11 @@ async def get_recovery(backend: Backend, call: Call) -> web.Response:
     return json_response(await backend.recovery(call.selection))
 
 
+async def start_drill(backend: Backend, call: Call) -> web.Response:
+    request = requests.parse_drill_request(call.body, call.parameters, call.idempotency_key)
+    return _accepted(await backend.start_drill(_selection(request.given), request))
+
+
 async def get_migrations(backend: Backend, call: Call) -> web.Response:
     return json_response(await backend.migrations(call.selection))
 
@@ -189,6 +194,10 @@ async def get_permissions(backend: Backend, call: Call) -> web.Response:
 
 async def get_fleet(backend: Backend, call: Call) -> web.Response:
     return json_response(await backend.fleet(call.selection.namespace))
+
+
+async def get_deleted_clusters(backend: Backend, call: Call) -> web.Response:
+    return json_response(await backend.deleted_clusters(call.selection.namespace))
 
 
 async def get_session(backend: Backend, _: Call) -> web.Response:

@@ -73,6 +73,7 @@ class Restore(TypedDict):
     created: Time | None
     started: Time | None
     completed: Time | None
+    recoveryTime: Annotated[Time | None, "The requested time of a point-in-time recovery."]
     safetyBackup: Annotated[str | None, "The Backup that holds the replaced data."]
     steps: list[StepSummary]
     progress: Progress | None
@@ -221,6 +222,17 @@ class ClusterSummary(TypedDict):
 class Fleet(TypedDict):
     allNamespaces: Annotated[bool, "Whether the list covers the whole Kubernetes cluster."]
     clusters: list[ClusterSummary]
+
+
+class DeletedCluster(TypedDict):
+    name: str
+    namespace: str
+    backups: Annotated[int, "The number of its good Backups."]
+    lastBackupAt: Time | None
+
+
+class DeletedClusters(TypedDict):
+    clusters: list[DeletedCluster]
 
 
 class Condition(ConditionSummary):
@@ -385,6 +397,32 @@ class Drill(TypedDict):
     rpoSeconds: float | None
 
 
+class DrillRequest(TypedDict):
+    """A drill that was accepted. Its result will be among the `drills` at `watch`."""
+
+    schedule: str
+    watch: Watch
+
+
+class TableRows(TypedDict):
+    name: str
+    rows: int
+
+
+class Copy(TypedDict):
+    """A finished restore under another name, for as long as it exists."""
+
+    restore: Annotated[str, "The name of the restore that made it."]
+    name: str
+    database: Annotated[str | None, "Without Kubernetes: the PostgreSQL database that it is a copy of."]
+    tables: Annotated[
+        list[TableRows] | None, "Without Kubernetes: the 200 largest tables, as the restore has counted them."
+    ]
+    rows: Annotated[int | None, "The rows of all tables. A physical restore in Kubernetes counts none."]
+    connectCommand: str | None
+    removeCommand: str
+
+
 class Schedule(TypedDict):
     name: str
     cron: str
@@ -396,11 +434,14 @@ class Schedule(TypedDict):
 class Recovery(TypedDict):
     cluster: str
     namespace: str
+    isDeleted: Annotated[bool, "Whether only its Backups are left. Its `windows` are then unknown, and empty."]
     windows: Annotated[list[RecoveryWindow], "The periods for point-in-time recovery (PITR), oldest first."]
     oldestBackupAt: Time | None
     newestBackupAt: Time | None
     schedules: list[Schedule]
     drills: Annotated[list[Drill], "Newest first."]
+    isDrilling: Annotated[bool, "Whether a drill is requested or running."]
+    copies: list[Copy]
     restores: Annotated[list[Restore], "The latest restores into or from this cluster, newest first."]
     onlyLocal: Annotated[bool, "Without Kubernetes: whether there are good backups, but none in a bucket."]
     restoreCommand: Annotated[str | None, "Without Kubernetes: the command that restores the newest backup."]
@@ -427,6 +468,7 @@ class Permissions(TypedDict):
     events: bool
     backup: bool
     restore: bool
+    drill: bool
     promote: bool
     sync: bool
     cancel: bool

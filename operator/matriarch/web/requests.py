@@ -25,6 +25,7 @@ API = "matriarch.dev/v1alpha1"
 REQUEST = "matriarch.dev/request"
 """The annotation that holds the digest of the request that created a resource, if it had an Idempotency-Key."""
 _KEY = re.compile(r"[!-~]{1,255}")
+_GENERATED_NAME = re.compile(r"[a-z0-9][-a-z0-9]{0,39}-[0-9]{8}-[0-9]{6}-[0-9a-f]{4}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +68,10 @@ RESTORE: Mapping[str, Field] = {
         "can be reached.",
         needed=True,
     ),
-    "target": Field("The name of a new cluster. By default, the data of `cluster` is replaced in place."),
+    "target": Field(
+        "The name of a new cluster, or for `matriarch serve` of a new database or file. By default, the data of "
+        "`cluster` is replaced in place."
+    ),
     "application": Field(
         'For an in-place restore: labels of the workloads to stop while it runs, such as `{"app": "shop"}`.', dict
     ),
@@ -75,9 +79,7 @@ RESTORE: Mapping[str, Field] = {
         "For a physical in-place restore: replace the data even if it cannot be backed up first.", bool
     ),
     "overrides": Field("With `target`: settings of the new cluster, as in a Restore's `spec.target.overrides`.", dict),
-    "recoveryTarget": Field(
-        "For a physical backup: the point-in-time recovery target, as in a Restore's `spec.recoveryTarget`.", dict
-    ),
+    "recoveryTarget": Field("The point-in-time recovery target, as in a Restore's `spec.recoveryTarget`.", dict),
     "maxRate": Field("The maximum download rate in bytes per second, such as `50Mi`."),
 }
 NODE: Mapping[str, Field] = {
@@ -87,15 +89,19 @@ NODE: Mapping[str, Field] = {
         needed=True,
     ),
 }
+DRILL: Mapping[str, Field] = {
+    **WHERE,
+    "schedule": Field("The BackupSchedule whose newest backup is tested. Optional if the cluster has only one."),
+}
 CANCEL: Mapping[str, Field] = {**WHERE, "id": Field("The `id` of a statement in the activity list.", needed=True)}
 ACTIONS: Mapping[str, Mapping[str, Field]] = {"create": CREATE, "restore": RESTORE}
-_KINDS = {"create": "Backup", "restore": "Restore"}
+_KINDS = {"create": "Backup", "restore": "Restore", "drill": "Drill"}
 _JSON = {str: "a string", int: "an integer", bool: "true or false", dict: "an object"}
 
 
 @dataclass(frozen=True, slots=True)
 class ResourceRequest:
-    """A request that creates a resource. `given` holds its fields except `action`."""
+    """A request for a backup, a restore or a drill. `given` holds its fields except `action`."""
 
     action: str
     given: Mapping[str, Any]
@@ -109,8 +115,13 @@ class ResourceRequest:
 
     @property
     def kept_name(self) -> str | None:
-        """The resource name derived from the Idempotency-Key alone, or None if the request has no key."""
-        return f"request-{short_digest(self.key, length=20)}" if self.key is not None else None
+        """The resource name derived from the Idempotency-Key alone, or None if the request has no key.
+
+        A key that has the form of `new_name` is used as it is, so that the dashboard's requests get readable names.
+        """
+        if self.key is None or _GENERATED_NAME.fullmatch(self.key):
+            return self.key
+        return f"request-{short_digest(self.key, length=20)}"
 
     def new_name(self, cluster: str, now: datetime) -> str:
         """Generate the resource name for a request without an Idempotency-Key."""
@@ -120,14 +131,29 @@ class ResourceRequest:
 def parse_request(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
     """Parse and validate a request for a backup or a restore. Raises Refused with the first error."""
     fields = _parse_object(body, query, '{"action": "create"}')
-    if key is not None and not _KEY.fullmatch(key):
-        raise Refused("Idempotency-Key must have 1 to 255 visible ASCII characters.", reason="BadRequest")
+    _check_key(key)
     action = fields.pop("action", None)
     if not isinstance(action, str) or action not in ACTIONS:
         raise Refused('"action" must be "create" or "restore".', reason="BadRequest")
     _check(fields, ACTIONS[action], action)
-    digest = hashlib.sha256(json.dumps([action, fields], sort_keys=True).encode()).hexdigest()
-    return ResourceRequest(action, fields, key, digest)
+    return ResourceRequest(action, fields, key, _digest(action, fields))
+
+
+def parse_drill_request(body: bytes, query: Mapping[str, str], key: str | None) -> ResourceRequest:
+    """Parse and validate a request for a drill. Raises Refused."""
+    fields = _parse_object(body, query, '{"schedule": "nightly"}')
+    _check_key(key)
+    _check(fields, DRILL, "drill")
+    return ResourceRequest("drill", fields, key, _digest("drill", fields))
+
+
+def _check_key(key: str | None) -> None:
+    if key is not None and not _KEY.fullmatch(key):
+        raise Refused("Idempotency-Key must have 1 to 255 visible ASCII characters.", reason="BadRequest")
+
+
+def _digest(action: str, fields: Mapping[str, Any]) -> str:
+    return hashlib.sha256(json.dumps([action, fields], sort_keys=True).encode()).hexdigest()
 
 
 def parse_node_request(body: bytes, query: Mapping[str, str], action: str) -> dict[str, str]:

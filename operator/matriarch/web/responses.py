@@ -29,6 +29,12 @@ def timestamp(time: datetime) -> models.Time:
     return models.Time(f"{time.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}")
 
 
+def window(start: datetime, end: datetime) -> models.RecoveryWindow:
+    """Keep a fraction of a second: before a gap, only the exact end restores the last commit."""
+    first, last = (time.astimezone(UTC).isoformat().replace("+00:00", "Z") for time in (start, end))
+    return {"start": models.Time(first), "end": models.Time(last)}
+
+
 def address(obj: Object) -> str:
     """Return the URL path at which a client can poll a Backup or a Restore."""
     metadata = obj["metadata"]
@@ -87,6 +93,7 @@ def restore(obj: Object) -> models.Restore:
         "created": metadata["creationTimestamp"],
         "started": status.get("startedAt"),
         "completed": status.get("finishedAt"),
+        "recoveryTime": (spec.get("recoveryTarget") or {}).get("time"),
         "safetyBackup": status.get("safetyBackup"),
         "steps": _steps(status),
         "progress": _progress(status),

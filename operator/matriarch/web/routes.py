@@ -8,10 +8,12 @@ from typing import Literal, get_args
 
 from matriarch.reports import activity, forecast, insights
 from matriarch.web import models, reviews
-from matriarch.web.requests import ACTIONS, CANCEL, NODE, WHERE, Field
+from matriarch.web.requests import ACTIONS, CANCEL, DRILL, NODE, WHERE, Field
 
 BACKUPS = "/api/database/backup"
 RESTORES = "/api/database/restore"
+RECOVERY = "/api/database/recovery"
+DRILLS = "/api/database/drill"
 MIGRATIONS = "/api/database/migrations/status"
 REPLICATION = "/api/database/replication"
 ACTIVITY = "/api/database/activity"
@@ -81,8 +83,13 @@ ROUTES = (
         query=_NAMESPACE, path_parameters=_NAME,
     ),
     Route(
-        "GET", "/api/database/recovery", "get_recovery", "Get the restorable range, schedules, drills and restores",
+        "GET", RECOVERY, "get_recovery", "Get the restorable range, schedules, drills and restores",
         {200: ("The current state.", models.Recovery)},
+    ),
+    Route(
+        "POST", DRILLS, "start_drill", "Test the newest backup by restoring it into a temporary instance",
+        {202: (_ACCEPTED, models.DrillRequest)},
+        bodies={"": DRILL},
     ),
     Route(
         "GET", MIGRATIONS, "get_migrations", "Get the migration status",
@@ -177,6 +184,11 @@ ROUTES = (
     Route(
         "GET", "/api/clusters", "get_fleet", "List the clusters that the caller may see",
         {200: ("The clusters, by namespace and name.", models.Fleet)},
+        query={"namespace": Field("List only this namespace. By default, all that the caller may see and find.")},
+    ),
+    Route(
+        "GET", "/api/clusters/deleted", "get_deleted_clusters", "List the deleted clusters that still have Backups",
+        {200: ("The clusters, by namespace and name.", models.DeletedClusters)},
         query={"namespace": Field("List only this namespace. By default, all that the caller may see and find.")},
     ),
     Route(

@@ -17,7 +17,7 @@ from matriarch.kube import cancel_requests
 from matriarch.postgres.monitoring import TOKEN_HEADER
 from matriarch.resources import names
 from matriarch.web.kubernetes.monitors import MAX_RESPONSE
-from matriarch.web.routes import ACTIVITY, BACKUPS, REPLICATION
+from matriarch.web.routes import ACTIVITY, BACKUPS, DRILLS, REPLICATION
 from tests.apiserver.web.routes import (
     INSIGHTS,
     PATH_VALUES,
@@ -38,6 +38,7 @@ CANCEL = f"{ACTIVITY}/cancel"
 BODIES = {
     CANCEL: [{"id": "7-0"}],  # an earlier statement of the listed process
     BACKUPS: [{"action": "create"}, {"action": "restore", "backupId": "latest", "target": "copy"}],
+    DRILLS: [{"schedule": "drilled"}],
     f"{REPLICATION}/promote": [{"nodeId": "slave-1"}],
     f"{REPLICATION}/sync": [{"nodeId": "slave-1"}],
 }
@@ -60,6 +61,7 @@ def expected_status(caller: str, method: str, path: str) -> int:
 
 async def test_every_route_enforces_the_permissions_of_each_token(api: Api) -> None:
     namespace = api.world.namespace
+    await api.world.create("BackupSchedule", "drilled", {"cluster": "orders", "cron": "0 2 * * *"})
     routes = [(route.method, route.resource.canonical) for route in api.client.app.router.routes() if route.resource]
     public = {path for _, path in routes if not path.startswith("/api/")}
     assert {path for path in public if not path.startswith("/static/")} <= {"/", "/healthz"}
@@ -87,7 +89,7 @@ async def test_every_route_enforces_the_permissions_of_each_token(api: Api) -> N
         "outsider": set(),
         "viewer": {"view", "events"},
         "reader": {"view", "events", "queryText"},
-        "operator": {"view", "events", "backup", "restore", "promote", "sync", "cancel"},
+        "operator": {"view", "events", "backup", "restore", "drill", "promote", "sync", "cancel"},
     }.items():
         _, permissions = await api.call(caller, f"/api/database/permissions?namespace={namespace}&cluster=orders")
         assert {name for name, value in permissions.items() if value} == allowed, caller

@@ -57,7 +57,7 @@ async def test_backups_reports_and_probes_are_not_traffic(app, tools, tmp_path):
     await app.sample()
     for form in ("plain", "directory"):
         matriarch("backup", "--url", app.url, "--store", tmp_path, "--unencrypted", "--format", form)
-    await PostgresDatabase(Server.from_url(app.url)).probe()
+    await PostgresDatabase(app.url).probe()
     assert (await app.source.report()).queries
     await app.source.activity()
     for topic in ("size", "connections", "tables", "indexes"):

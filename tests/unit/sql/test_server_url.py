@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from matriarch.common.errors import Refused
 from matriarch.sql.server import Server, explain_connect
+from matriarch.sql.url import public_url, with_database
 
 
 @pytest.mark.parametrize(
@@ -175,3 +176,22 @@ def test_a_password_arrives_whole(password: str) -> None:
 def test_a_pooler_is_a_fault_of_the_url() -> None:
     error = asyncpg.ProtocolViolationError("unsupported startup parameter: search_path")
     assert explain_connect(error, "db:6432", "app").reason == "BadSpec"
+
+
+@pytest.mark.parametrize(
+    ("url", "shown"),
+    [
+        (
+            "postgres://app:p@ss/word@db:6432/shop?schema=app&sslmode=require",
+            "postgresql://app@db:6432/a%20copy?sslmode=require",
+        ),
+        ("postgresql://app@db?password=secret&dbname=shop", "postgresql://app@db/a%20copy"),
+        ("postgresql:///shop?host=/run/postgresql&port=5433", "postgresql:///a%20copy?host=/run/postgresql&port=5433"),
+    ],
+)
+def test_the_url_of_a_copy_keeps_the_login_but_shows_no_password(url: str, shown: str) -> None:
+    original = Server.from_url(url)
+    copy = with_database(url, "a copy")
+    assert Server.from_url(copy).settings == {**original.settings, "dbname": "a copy"}
+    assert Server.from_url(copy).password == original.password
+    assert public_url(copy) == shown

@@ -111,7 +111,7 @@ def _drill(
             if state is None:
                 restore.check_counts(connection, opened)
             else:
-                tables, _ = count_restored(connection, state)
+                tables = len(count_restored(connection, state))
                 _require_tables(what, tables)
         tracker.step("Querying")
         connection.limit(apsw.SQLITE_LIMIT_ATTACHED, 0)  # ATTACH and VACUUM INTO would reach other files

@@ -176,7 +176,8 @@ def _fill(
     if state is not None and state.change_sets:
         apply_changes(state, opened, file, tracker, stop)
         tracker.step("Comparing")
-        return _check_state(state, opened, path, file, stop)
+        tracker.table_rows = _check_state(state, opened, path, file, stop)
+        return len(tracker.table_rows), sum(tracker.table_rows.values())
     tracker.step("Comparing")
     with (
         failed_checks.recording(store, opened.manifest, Depth.RESTORE),
@@ -191,12 +192,13 @@ def _fill(
                 raise
             tracker.warnings.append(str(error))  # It was stored like this, and may be the only copy of its rows.
         check_counts(connection, opened)
+    tracker.table_rows = {table.name: table.rows for table in opened.details.sqlite_tables}
     return opened.body.tables, opened.body.rows
 
 
 def _check_state(
     state: StoredState, base: OpenedManifest, path: Path, file: IO[bytes], stop: StopFlag
-) -> tuple[int, int]:
+) -> dict[str, int]:
     """Check the state in `file`. Release 0.7 stored states without a check, so an earlier one may still be intact."""
     chain = state.state.chain
     assert chain is not None
@@ -214,7 +216,7 @@ def _check_state(
     return counts
 
 
-def _check_pages(state: StoredState, path: Path, stop: StopFlag) -> tuple[int, int]:
+def _check_pages(state: StoredState, path: Path, stop: StopFlag) -> dict[str, int]:
     what = f"The state of {format_time(state.time)}"
     with database.translate_errors(what), contextlib.closing(database.open_copy(path, stop)) as connection:
         connection.drop_modules(None)

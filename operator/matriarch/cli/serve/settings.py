@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -71,7 +71,7 @@ def read_settings(options: ServeOptions, *, quiet: bool = False) -> Settings:
         allow_cancel=options.allow_cancel,
         databases=tuple(database.names) if is_project else (),
         is_project=is_project,
-        restore_command=_restore_command(options, specs[0]) if specs else None,
+        command_options=_command_options(options, specs),
         key_watch=KeyWatch(project, options.key_file or ()) if encrypts else None,
         notifier=read_notifier(project, options.notify_url),
         settings_watch=SettingsWatch(project, database, _without_effect(options, policy, specs)),
@@ -104,20 +104,35 @@ def _sync_interval(project: Project) -> float:
     return sync_interval_milliseconds(given) / 1000
 
 
-def _restore_command(options: ServeOptions, store: StoreSpec) -> str:
-    """Return the command that restores the newest backup. A PostgreSQL URL is left out: it may have a password."""
-    words = ["matriarch", "restore"]
-    if options.store:
-        words += ["--store", stores.address(store)]
+def _command_options(options: ServeOptions, specs: Sequence[StoreSpec]) -> dict[str, str]:
+    """Repeat the options of `serve` for each command that the pages and the problems print."""
+    store = ["--store", stores.address(specs[0])] if options.store else []
     if options.endpoint:
-        words += ["--endpoint", options.endpoint]
-    for file in options.key_file or ():
-        words += ["--key-file", str(file)]
-    if options.unencrypted:
-        words.append("--allow-unencrypted")
-    if options.url:
-        words += ["--in-place", "--to", f"file:{sqlite_path(options.url)}" if is_sqlite_url(options.url) else "URL"]
-    return shlex.join(words)
+        store += ["--endpoint", options.endpoint]
+    keys = [word for file in options.key_file or () for word in ("--key-file", str(file.absolute()))]
+    reading = [*store, *keys, *(["--allow-unencrypted"] if options.unencrypted else [])]
+    url = _shown_url(options.url) if options.url else None
+    database = ["--url", url] if url else []
+    words = {
+        "backup": [*database, *store, *keys, *(["--unencrypted"] if options.unencrypted else [])],
+        "restore": [*reading, *(["--in-place", "--to", url] if url else [])],
+        "drill": reading,
+        "verify": reading,
+        "expire": [*store, *keys],
+        "doctor": [*database, *store],
+        "maintain": database,
+        "inspect": database,
+    }
+    return {command: shlex.join(each) for command, each in words.items()}
+
+
+def _shown_url(url: str) -> str:
+    """The health routes need no key, so a URL with a password becomes a placeholder."""
+    if is_sqlite_url(url):
+        return f"file:{sqlite_path(url)}"
+    from matriarch.sql.url import parse_url
+
+    return "URL" if parse_url(url).password or "password" in url.lower() else unwrap_url(url)
 
 
 def _stores(project: Project, options: ServeOptions) -> tuple[tuple[StoreSpec, ...], list[str]]:

@@ -159,7 +159,7 @@ def _running(facts: BackupFacts) -> BackupPlan:
     if active is not None and idle:
         return _plan_unstarted_job(facts, active)
     if active is not None:
-        running = Verdict.working("Running", f"Job {active.name} is running; see status.progress.")
+        running = Verdict.working("Running", f"Job {active.name} is running.")
         verdict = delay_verdict(active, facts.result, "backup") or running
         return BackupPlan(
             phase=Phase.RUNNING, verdict=verdict, jobs_created=jobs_created, job_seen=True, requeue=REQUEUE_DELAY

@@ -69,10 +69,10 @@ def obstacle(status: Status) -> str | None:
     """Return why the stores restore nothing now, whatever they hold, as the end of a sentence."""
     if has_only_key({"status": status}):
         return "the key of the backups has no copy outside this namespace; see the condition BackupKeySaved."
-    return _why_unreadable(status)
+    return why_unreadable(status)
 
 
-def _why_unreadable(status: Status) -> str | None:
+def why_unreadable(status: Status) -> str | None:
     cluster = {"status": status}
     backup = status.get("backup") or {}
     stores = backup.get("stores") or ()
@@ -107,7 +107,7 @@ def recovery_windows(status: Status) -> list[tuple[str, str]]:
     checked = store.get("wal") or {}
     fault = status.get("recoveryFault")
     is_unchecked = fault and checked.get("checkedAt", "") < fault["since"]  # Only a check shows what else is lost.
-    if is_unchecked or _why_unreadable(status):
+    if is_unchecked or why_unreadable(status):
         return []
     periods = [(period["since"], period["until"]) for period in checked.get("windows") or ()]
     # A backup without later WAL is a single instant, which the status rounds to a time before it.

@@ -6,8 +6,9 @@ differ only in how they gather the facts.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from matriarch.common.progress import duration, size
@@ -15,13 +16,14 @@ from matriarch.common.reasons import Reason
 from matriarch.decide.backup.encryption import NOT_SAVED
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.health.rules import CLUSTER_STEPS, RULES, rule_for
+from matriarch.decide.health.rules import RULES, cluster_step, rule_for
 from matriarch.decide.objects import rfc3339
 from matriarch.reports.health import Assessment, Problem
 
 MAX_LAG_BYTES = 256 << 20
 MAX_LAG_SECONDS = 60.0
 _DAY = 86_400
+_COMMAND = re.compile(r"`(?P<words>matriarch (?P<verb>[a-z-]+)[^`]*)`")
 _ORDER = {str(kind): position for position, kind in enumerate(RULES)}
 
 
@@ -37,11 +39,33 @@ class Node:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class Addressee:
+    """What a printed command needs in order to reach this database and no other."""
+
+    cluster: str | None = None  # its name in Kubernetes
+    namespace: str | None = None
+    options: Mapping[str, str] = field(default_factory=dict)
+    """By command, the options that stand in for a project's settings."""
+
+    def complete(self, step: str) -> str:
+        def add_options(command: re.Match[str]) -> str:
+            options = self.options.get(command["verb"])
+            return f"`{command['words']} {options}`" if options else command[0]
+
+        namespace = f" -n {self.namespace}" if self.namespace else ""
+        name = f" {self.cluster}{namespace}" if self.cluster else ""
+        return _COMMAND.sub(add_options, step.format(name=name, cluster=self.cluster or "NAME", namespace=namespace))
+
+
+_PROJECT = Addressee()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class HealthFacts:
     now: datetime
     conditions: tuple[Condition, ...]
     nodes: tuple[Node, ...] = ()
-    cluster: str | None = None  # its name in Kubernetes
+    addressee: Addressee = _PROJECT
     recoverable_until: datetime | None = None
     is_continuous: bool = False
     """Whether the changes between two backups are meant to be stored too."""
@@ -52,7 +76,7 @@ class HealthFacts:
 
 
 def assess(facts: HealthFacts) -> Assessment:
-    found = find_problems([*facts.conditions, *node_conditions(facts.nodes)], facts.cluster)
+    found = find_problems([*facts.conditions, *node_conditions(facts.nodes)], facts.addressee)
     until = facts.recoverable_until
     return Assessment(
         summary=f"{_describe_loss(facts)} {_describe_proof(facts)}{_describe_check(facts)}",
@@ -64,20 +88,22 @@ def assess(facts: HealthFacts) -> Assessment:
     )
 
 
-def find_problems(conditions: Iterable[Condition], cluster: str | None = None) -> list[Problem]:
+def find_problems(conditions: Iterable[Condition], addressee: Addressee = _PROJECT) -> list[Problem]:
     """Return the faults that these conditions report, including advice. Critical ones come first."""
     problems = []
     for condition in conditions:
         if (rule := rule_for(condition.type, condition.status, condition.reason)) is None:
             continue
-        next_step = CLUSTER_STEPS.get(condition.reason, rule.next_step) if cluster else rule.next_step
+        next_step = rule.next_step
+        if addressee.cluster:
+            next_step = cluster_step(condition.type, condition.reason, next_step)
         problem = Problem(
             severity=rule.severity,
             area=rule.area,
             type=str(condition.type),
             reason=condition.reason,
             message=condition.message or condition.reason,
-            next_step=next_step.format(name=f" {cluster}" if cluster else ""),
+            next_step=addressee.complete(next_step),
         )
         problems.append(problem)
     problems.sort(key=lambda problem: (problem.severity != "critical", _ORDER.get(problem.type, len(_ORDER))))

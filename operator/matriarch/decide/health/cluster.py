@@ -10,9 +10,10 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from matriarch.decide.backup import recovery_point
+from matriarch.decide.cluster.stale_status import LEASE_AHEAD
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.health.assessment import HealthFacts, Node, assess, find_problems
+from matriarch.decide.health.assessment import Addressee, HealthFacts, Node, assess, find_problems
 from matriarch.decide.objects import Manifest, condition_of, parse_time, status_of
 from matriarch.decide.restore.scheduled_jobs import held_jobs
 from matriarch.reports.health import Assessment
@@ -21,6 +22,7 @@ NEXT_RUN_GRACE = timedelta(minutes=15)
 """How far the next scheduled run may be in the past. The operator advances it whenever it starts a run."""
 PLANNED_OUTAGE_TIMEOUT = timedelta(minutes=10)
 """How long planned work may leave a cluster without a primary before that is critical."""
+SWITCHOVER_REPORT_TIMEOUT = timedelta(minutes=1)
 
 _PLANNED_OUTAGES = ("Creating", "SearchingStore", "Waking", "SwitchingOver")
 _RESTARTS = ("Starting", "DoorClosed")
@@ -34,6 +36,8 @@ def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
     conditions = conditions_of(cluster) or [_NOT_REPORTED]
     if _is_outage_planned(cluster, now):  # Ready has the same message, as a warning.
         conditions = [condition for condition in conditions if condition.type != ConditionType.AVAILABLE]
+    if is_switchover_ending(cluster, now):
+        conditions = [condition for condition in conditions if condition.type != ConditionType.STATUS_CURRENT]
     is_sqlite = cluster.get("spec", {}).get("engine") == "sqlite"  # Available describes its only instance.
     facts = HealthFacts(
         now=now,
@@ -44,7 +48,7 @@ def assess_cluster(cluster: Manifest, now: datetime) -> Assessment:
             *held_jobs(cluster),
         ),
         nodes=() if is_sqlite else nodes_of(cluster),
-        cluster=cluster["metadata"]["name"],
+        addressee=Addressee(cluster=cluster["metadata"]["name"], namespace=cluster["metadata"].get("namespace")),
         recoverable_until=recoverable_until(cluster),
         is_continuous=_is_continuous(cluster),
         hibernated_at=_hibernated_at(cluster),
@@ -97,6 +101,20 @@ def _is_outage_planned(cluster: Manifest, now: datetime) -> bool:
     # Available has been False throughout a hibernation, and Ready throughout a rollout.
     began = parse_time(max(available.get("lastTransitionTime", ""), ready.get("lastTransitionTime", "")) or None)
     return began is not None and now - began < PLANNED_OUTAGE_TIMEOUT
+
+
+def is_switchover_ending(cluster: Manifest, now: datetime) -> bool:
+    """Return whether the status is stale only because a switchover's target has just taken the Lease."""
+    status = status_of(cluster)
+    switchover = status.get("switchover") or {}
+    started = parse_time(switchover.get("startedAt"))
+    return (
+        condition_of(cluster, "StatusCurrent").get("reason") == LEASE_AHEAD
+        and switchover.get("state") == "running"
+        and switchover.get("to") == status.get("primary")
+        and started is not None
+        and now - started < SWITCHOVER_REPORT_TIMEOUT
+    )
 
 
 def _hibernated_at(cluster: Manifest) -> datetime | None:

@@ -18,33 +18,39 @@ class Rule:
     area: Area
     severity: Severity
     next_step: str
-    """`{name}` becomes a space and the cluster's name, or nothing outside Kubernetes."""
+    """`{name}` becomes a space, the cluster's name and its namespace option, or nothing outside Kubernetes.
+
+    `{cluster}` is the name alone, and `{namespace}` a space and the option alone.
+    """
     fault_status: str = "False"
 
 
 FREE_SPACE = "Grow the volume or the quota, or delete old backups with `matriarch expire`."
 _BACK_UP = "Remove the cause, then run `matriarch backup{name}`."
 _SEE_GAPS = "`matriarch verify --store STORE --recovery` shows what can be restored."
-_ROTATE = "Put the earlier key back, or use it in `matriarch keys rotate`."
+_ROTATE = "Put the earlier key back, or pass it to `matriarch keys rotate --key-file OLD --new-key NEW`."
 _RESTORE_FILE = "If the file is lost, stop the application and run `matriarch restore`."
+_OPERATOR_LOG = "`kubectl logs -n matriarch-system -l app.kubernetes.io/component=operator`"
 _AS_DESCRIBED = "Correct what the message names."
 _REACH_SOURCE = "Correct what the message names, or check the source's address, its pg_hba.conf and the network."
 
 # Problems of one severity are listed in this order.
 RULES: Mapping[Type, Rule] = {
-    Type.STATUS_CURRENT: Rule("database", "warning", "Check the operator's Pods and log."),
+    Type.STATUS_CURRENT: Rule("database", "warning", f"Check that the operator runs, and read {_OPERATOR_LOG}."),
     Type.AVAILABLE: Rule("database", "critical", "Read the database's log."),
     Type.STALLED: Rule("database", "critical", "This needs manual intervention, as the message describes.", "True"),
     Type.IMAGE_SUPPORTED: Rule("database", "critical", "Upgrade the image one release at a time."),
     Type.READY: Rule("database", "warning", "If this lasts, run `matriarch doctor{name}`."),
     Type.RESTORING: Rule("database", "warning", "Wait until the Restore is complete.", "True"),
-    Type.POOLER_AVAILABLE: Rule("database", "warning", "Read the pooler's log."),
+    Type.POOLER_AVAILABLE: Rule(
+        "database", "warning", "Read `kubectl logs -l matriarch.dev/pooler-of={cluster}{namespace}`."
+    ),
     Type.PRIMARY_SLOW: Rule("database", "warning", "A failover would not help; remove the cause.", "True"),
     Type.DATABASES_PRESENT: Rule(
         "data", "critical", "Find a backup from before the loss with `matriarch backups{name}`."
     ),
     Type.DATA_INTACT: Rule("data", "critical", "Check the disk, then run `matriarch inspect integrity{name}`."),
-    Type.WRITERS_CONSISTENT: Rule("data", "critical", "Compare and repair the writers with `matriarch writers`."),
+    Type.WRITERS_CONSISTENT: Rule("data", "critical", "Run `matriarch writers compare{name}`, then repair them."),
     Type.POSSIBLE_LOSS: Rule("data", "warning", "Check which writes are missing, then acknowledge the loss.", "True"),
     Type.WRITES_NOT_RESTORED: Rule("data", "warning", _SEE_GAPS, "True"),
     Type.FOLLOWS_SOURCE: Rule("replication", "critical", _REACH_SOURCE),
@@ -89,7 +95,7 @@ RULES: Mapping[Type, Rule] = {
     Type.CACHE_AVAILABLE: Rule("search", "warning", "Read the events of the cache's Pod."),
     # Advice
     Type.ADVICE: Rule("database", "info", "Review the setting.", "True"),
-    Type.DATA_CHECKED: Rule("data", "info", "If this lasts, run `matriarch inspect integrity`."),
+    Type.DATA_CHECKED: Rule("data", "info", "If this lasts, run `matriarch inspect integrity{name}`."),
     Type.INSTANCES_SPREAD: Rule("replication", "info", "Spread the instances, one replica at a time."),
     Type.BACKUPS_ENCRYPTED: Rule("backups", "info", "Turn encryption on, unless the store encrypts."),
     Type.BACKUPS_OFFSITE: Rule("backups", "info", "Add a bucket, as with BACKUP_S3_BUCKET."),
@@ -151,6 +157,8 @@ _BACKUP_STEPS: Mapping[str, str] = {
     **dict.fromkeys(STORE_REASONS, "Correct the store's address or settings, and check the network path to it."),
     **dict.fromkeys(PERMISSION_REASONS, "Correct the credentials, the key or the role's privileges."),
     **dict.fromkeys(SPACE_REASONS, FREE_SPACE),
+    "CredentialsRefused": "Correct the folder's permissions or the credentials, whichever the message names.",
+    "PermissionDenied": "Grant the permission that is missing on the folder, the bucket or the database.",
     "NotConfigured": "Add a store and a BackupSchedule.",
     "NoStore": "Run `matriarch init`, or set BACKUP_STORE.",
     "NoBackup": "Run `matriarch backup{name}`, and schedule it.",
@@ -173,15 +181,15 @@ _BACKUP_STEPS: Mapping[str, str] = {
     "WalGap": "Wait for the base backup that a running `matriarch serve --continuous` takes.",
     "EarlierGap": "Find out what caused the gap. It is reported until it has left the retention period.",
     "StoreInaccessible": "Correct the store's settings or its Secret. It is then checked again.",
-    "StaleDatabase": "Let Matriarch and the application use the same database, then run `matriarch backup`.",
-    "SchemasOmitted": "Let the role read them again, then run `matriarch backup`. Or accept the omission.",
+    "StaleDatabase": "Let Matriarch and the application use the same database, then run `matriarch backup{name}`.",
+    "SchemasOmitted": "Let the role read them again, then run `matriarch backup{name}`. Or accept the omission.",
     "ClockSkewed": "Correct the clock, then run `matriarch backup{name}`.",
-    "MemberUnprotected": "Run `matriarch status` for that member.",
+    "MemberUnprotected": "Run `matriarch status MEMBER{namespace}` for that member.",
     "BackupsLost": RULES[Type.STORE_INTACT].next_step,
     "KeyGone": RULES[Type.BACKUP_KEYS_PRESENT].next_step,
     "KeyReplaced": _ROTATE,
     "ChangesLost": "Check the store's disk. `matriarch verify --recovery` shows what can be restored.",
-    "EarlierBackupDamaged": "Check the store's disk with `matriarch verify`. `matriarch delete-backup` removes one.",
+    "EarlierBackupDamaged": "Check the store's disk with `matriarch verify`. The command delete-backup removes one.",
     "SettingsInvalid": _AS_DESCRIBED,
     "KeyNotSaved": "Save the key on another machine, and acknowledge that.",
     "StoreInWorkTree": "Add a bucket, or a directory outside the project, to BACKUP_STORE.",
@@ -189,10 +197,11 @@ _BACKUP_STEPS: Mapping[str, str] = {
 }
 _OTHER_STEPS: Mapping[str, str] = {
     "AgentsUnreachable": "Allow port 7443 from the operator in your NetworkPolicies.",
+    "LeaseAhead": f"The primary has changed. If the status does not follow within a minute, read {_OPERATOR_LOG}.",
     "NotConnected": "Start the instance. If it was removed for good, drop its replication slot.",
     "Unreachable": "Check the URL and the server.",
     "DatabaseNotFound": _RESTORE_FILE,
-    "DatabaseCorrupt": "Keep a copy of the damaged file, and restore the newest good backup.",
+    "DatabaseCorrupt": "Stop the application and run `matriarch restore`, which keeps the damaged file.",
     "DamageFound": "Repair or restore the database, then run `matriarch maintain{name} --task integrity`.",
     "ExpansionFailed": "Raise the provider's quota or wait for its rate limit; see the PVC.",
     "ExpansionPending": "If this lasts, read the PVC's events. Some volumes grow only on a restart.",
@@ -203,13 +212,29 @@ _OTHER_STEPS: Mapping[str, str] = {
     "LinkDown": "Bring the writer back, or read the conflict in the log of the link's target.",
     "HomeUnavailable": "Bring that writer back. If its data is gone for good, delete its DatabaseCluster and volumes.",
 }
-CLUSTER_STEPS: Mapping[str, str] = {
+_FIND_BACKUP = "Find a backup to restore with `matriarch backups{name}`."
+_CLUSTER_STEPS_BY_REASON: Mapping[str, str] = {
+    **dict.fromkeys(SPACE_REASONS, "Grow the volume or the quota, or shorten the BackupSchedule's retention."),
+    "DatabaseNotFound": _FIND_BACKUP,
+    "DatabaseCorrupt": _FIND_BACKUP,
     "WalGap": "Wait for the base backup that the operator takes, or run `matriarch backup{name} --method physical`.",
-    "NotConnected": "Read the events of its Pod, and the instance's log.",
+    "NotConnected": "Read the events of its Pod, and `matriarch logs{name}`.",
     "EarlierBackupDamaged": "Check the store with `matriarch verify --store STORE`. Then delete that Backup.",
     "OnlyLocal": "Add a bucket to spec.backup.stores.",
 }
-"""By reason, the next steps that differ in Kubernetes."""
+_CLUSTER_STEPS_BY_TYPE: Mapping[Type, str] = {
+    Type.AVAILABLE: "Read `matriarch logs{name}`.",
+    Type.INSTANCE_READY: "Read `matriarch logs{name}`.",
+    Type.REPLICAS_HEALTHY: "Read `matriarch logs{name}`, and check the path from the replica to its upstream.",
+    Type.RESTORABLE: "Remove the cause, then repeat the drill with `matriarch drill SCHEDULE{namespace}`.",
+    Type.WAL_CONTINUOUS: "Run `matriarch backup{name} --method physical`.",
+}
+
+
+def cluster_step(kind: Type, reason: str, step: str) -> str:
+    """Return what replaces a rule's next step in Kubernetes. A step for the reason wins over one for the type."""
+    is_general = kind in RULES and step == RULES[kind].next_step
+    return _CLUSTER_STEPS_BY_REASON.get(reason) or (_CLUSTER_STEPS_BY_TYPE.get(kind, step) if is_general else step)
 
 
 def rule_for(kind: Type, status: str, reason: str) -> Rule | None:

@@ -77,7 +77,7 @@ def _backup_fault(store: StoreFacts, policy: BackupPolicy, now: datetime) -> tup
         return Reason.KEY_MISSING, NO_KEY
 
     if (attempt := store.failed_attempt) and (newest is None or attempt.started > newest):
-        return "LastBackupFailed", attempt.message
+        return "LastBackupFailed", f"The backup at {rfc3339(attempt.started)} failed. {attempt.message}"
     if store.obstacle is not None:
         return getattr(store.obstacle, "reason", "Unavailable"), f"The next backup would fail. {store.obstacle}"
     if newest is not None and newest > now + MAX_CLOCK_ERROR:

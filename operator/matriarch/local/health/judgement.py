@@ -13,7 +13,7 @@ from matriarch.common.errors import Refused
 from matriarch.decide.backup.recovery_point import UNREADABLE
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.health.assessment import HealthFacts, assess
+from matriarch.decide.health.assessment import Addressee, HealthFacts, assess
 from matriarch.decide.maintenance.report import RunReport
 from matriarch.decide.recovery.ranges import Method, Range, choose_latest, stated_time
 from matriarch.local import outcomes
@@ -94,6 +94,7 @@ async def judge(settings: Settings, facts: Facts) -> Judgement:
         now=now,
         conditions=(*found, *advice),
         nodes=database.replication_nodes if database else (),
+        addressee=Addressee(options=settings.command_options),
         recoverable_until=until,
         restore_proved_at=restore_proved_at(drill, contents),
         is_continuous=is_continuous,

@@ -24,6 +24,7 @@ class KeyWatch:
         self._project = project
         self._files = [file.absolute() for file in files]
         self._at_start = self._read()
+        self._place = self._files[0] if files else key_file(project) or ENVIRONMENT
 
     def fault(self) -> Condition | None:
         try:
@@ -35,7 +36,8 @@ class KeyWatch:
         if current:
             message = f"The key was replaced. {_IN_MEMORY} Restart it, after `matriarch keys rotate`."
             return Condition(ConditionType.BACKUP_KEYS_PRESENT, "False", "KeyReplaced", message)
-        return Condition(ConditionType.BACKUP_KEYS_PRESENT, "False", "KeyGone", f"The key is gone. {_IN_MEMORY}")
+        message = f"The key is gone from {self._place}. {_IN_MEMORY}"
+        return Condition(ConditionType.BACKUP_KEYS_PRESENT, "False", "KeyGone", message)
 
     def _read(self) -> bytes:
         """Return a digest of the key that encrypts. It is empty if there is none, or if it came through a pipe."""

@@ -77,6 +77,7 @@ async def apply(sources: Sources, request: Request, choice: Choice) -> RestoreRe
     server = Server.from_url(request.url)
     if choice.recovery is None:
         task = _build_task(server, choice.opened, request)
+        sources.tracker.table_rows = _table_rows(choice.opened, task)
         return await load(server, sources.transfer(sources.open_cluster()), task, is_project=request.is_project)
     done = await _recover_and_load(server, sources, request, choice.recovery)
     body = choice.opened.body
@@ -109,6 +110,14 @@ def _build_task(server: Server, opened: OpenedManifest, request: Request) -> Res
         databases = selected_databases(server)
     renamed = renamed_by_url(server.database, list(dict.fromkeys(databases)) or saved)
     return replace(request.task, backup=opened.body.name, databases=databases or tuple(renamed), renamed=renamed)
+
+
+def _table_rows(opened: OpenedManifest, task: RestoreTask) -> dict[str, int]:
+    """Return the counts that the load must confirm, if it is of one database. The schema `public` is left out."""
+    databases = [each for each in opened.details.databases if each.name in task.databases or not task.databases]
+    if len(databases) != 1:
+        return {}
+    return {f"{table.schema}.{table.name}".removeprefix("public."): table.rows for table in databases[0].tables}
 
 
 async def target_names(request: Request, opened: OpenedManifest) -> dict[str, str]:
@@ -182,6 +191,7 @@ async def _recover_and_load(server: Server, sources: Sources, request: Request, 
             if recovery.plan.target.kind == "latest" and not request.replays:
                 await in_thread(lambda: _refuse_if_emptied(opened, sources, recovery))
             task = _build_task(server, opened, request)
+            sources.tracker.table_rows = _table_rows(opened, task)
             transfer = Transfer(export.store, (export.key,), sources.tracker, sources.stop)
             return await load(server, transfer, task, is_project=request.is_project)
     except TimeoutError as error:

@@ -88,8 +88,18 @@ class KubernetesBackend:
     async def fleet(self, namespace: str | None) -> models.Fleet:
         async with self.slots, self._client() as kube:
             if namespace is None:
-                return await lookup.discover_fleet(kube, self._namespace(None))
+                found, is_complete = await lookup.discover(
+                    kube, self._namespace(None), "DatabaseCluster", lookup.list_summaries
+                )
+                return {"allNamespaces": is_complete, "clusters": found}
             return {"allNamespaces": False, "clusters": await lookup.list_summaries(kube, namespace)}
+
+    async def deleted_clusters(self, namespace: str | None) -> models.DeletedClusters:
+        async with self.slots, self._client() as kube:
+            if namespace is None:
+                found, _ = await lookup.discover(kube, self._namespace(None), "Backup", lookup.list_deleted)
+                return {"clusters": found}
+            return {"clusters": await lookup.list_deleted(kube, namespace)}
 
     async def permissions(self, selection: Selection) -> models.Permissions:
         async with self._client() as kube:
@@ -99,24 +109,28 @@ class KubernetesBackend:
                 return view and await lookup.is_allowed(kube, verb, kind, namespace, resource)
 
             view = await lookup.is_allowed(kube, "get", "DatabaseCluster", namespace, name)
-            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name) if view else None
+            cluster = await kube.get("DatabaseCluster", namespace, name) if view else None
+            if view and cluster is None:
+                await _require_backups_left(kube, namespace, name)
             serving = owner_of(cluster, clusters.leader(cluster)) if cluster else name
             is_sqlite = cluster is not None and cluster["spec"].get("engine") == "sqlite"
-            patch, query_text, list_events, backup, restore, list_backups = await asyncio.gather(
+            patch, query_text, list_events, backup, restore, list_backups, drill = await asyncio.gather(
                 may("patch", "DatabaseCluster", serving),
                 may("get", "Secret", names.insights_secret(serving)),
                 may("list", "Event"),
                 may("create", "Backup"),
                 may("create", "Restore"),
                 may("list", "Backup"),
+                may("patch", "BackupSchedule"),
             )
-            operate = patch and not is_sqlite
+            operate = patch and cluster is not None and not is_sqlite
             return {
                 "view": view,
                 "queryText": query_text,
                 "events": list_events,
-                "backup": backup,
+                "backup": backup and cluster is not None,
                 "restore": restore and list_backups,
+                "drill": drill,
                 "promote": operate,
                 "sync": operate,
                 "cancel": operate,
@@ -150,10 +164,15 @@ class KubernetesBackend:
 
     async def recovery(self, selection: Selection) -> models.Recovery:
         async with self._listing(selection) as (kube, namespace, name):
-            cluster = await lookup.get_resource(kube, "DatabaseCluster", namespace, name)
+            cluster = await kube.get("DatabaseCluster", namespace, name)
+            if cluster is None:
+                await _require_backups_left(kube, namespace, name)
             schedules = await lookup.list_of_cluster(kube, "BackupSchedule", namespace, name)
             resources = await backups_of(kube, namespace, name)
-            return recovery.recovery(cluster, resources, schedules, await kube.list("Restore", namespace))
+            restores = await kube.list("Restore", namespace)
+            found = recovery.recovery(namespace, name, cluster, resources, schedules, restores)
+            found["copies"] = await backups.existing_copies(kube, name, found["restores"], restores)
+            return found
 
     async def backup(self, namespace: str | None, name: str) -> models.Backup:
         async with self._client() as kube:
@@ -171,6 +190,10 @@ class KubernetesBackend:
             if resource is None:
                 resource = await backups.create(kube, request, *await self._resolve(kube, selection))
         return responses.backup(resource) if resource["kind"] == "Backup" else responses.restore(resource)
+
+    async def start_drill(self, selection: Selection, request: ResourceRequest) -> models.DrillRequest:
+        async with self._listing(selection) as (kube, namespace, name):
+            return await backups.request_drill(kube, request, namespace, name)
 
     async def start_operation(self, selection: Selection, action: NodeAction, node_id: str) -> models.Operation:
         async with self._client() as kube:
@@ -279,3 +302,11 @@ class KubernetesBackend:
         if selection.cluster is not None:
             return namespace, selection.cluster
         return namespace, lookup.only_cluster(await lookup.list_names(kube, "DatabaseCluster", namespace), namespace)
+
+
+async def _require_backups_left(kube: Kube, namespace: str, name: str) -> None:
+    """A deleted cluster can be restored for as long as it has Backups. Raises Refused (NotFound) otherwise."""
+    with suppress(Forbidden):
+        if await backups_of(kube, namespace, name):
+            return
+    await lookup.get_resource(kube, "DatabaseCluster", namespace, name)

@@ -1,8 +1,11 @@
-"""Create the Backup or Restore that a request asks for."""
+"""Create the Backup or Restore that a request asks for, request a drill, and find the copies that Restores made."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
+from urllib.parse import urlencode
 
 from matriarch.common.errors import Refused
 from matriarch.decide.backup.choice import (
@@ -12,12 +15,15 @@ from matriarch.decide.backup.choice import (
 from matriarch.decide.backup.record import parse_backups
 from matriarch.decide.restore.pitr import LATEST
 from matriarch.kube.client import Kube, Object
-from matriarch.kube.errors import Conflict
+from matriarch.kube.errors import Conflict, Forbidden
 from matriarch.kube.listing import backups_of
 from matriarch.repository.resource_names import find_resource
-from matriarch.web import requests
-from matriarch.web.kubernetes.lookup import get_resource
+from matriarch.resources import names
+from matriarch.web import models, requests
+from matriarch.web.kubernetes import recovery
+from matriarch.web.kubernetes.lookup import get_resource, list_of_cluster
 from matriarch.web.requests import ResourceRequest
+from matriarch.web.routes import RECOVERY
 
 
 async def find_earlier_request(kube: Kube, request: ResourceRequest, namespace: str) -> Object | None:
@@ -62,3 +68,28 @@ async def _restore_spec(kube: Kube, request: ResourceRequest, namespace: str, cl
     if choice.target == LATEST:
         spec.setdefault("recoveryTarget", {"to": "latest"})
     return spec
+
+
+async def request_drill(kube: Kube, request: ResourceRequest, namespace: str, cluster: str) -> models.DrillRequest:
+    """The operator runs one drill for each value of the annotation, so a repeated request starts none."""
+    schedules = await list_of_cluster(kube, "BackupSchedule", namespace, cluster)
+    name = recovery.schedule_to_drill(cluster, schedules, request.given.get("schedule"))
+    value = request.kept_name or request.new_name(cluster, datetime.now(UTC))
+    await kube.patch("BackupSchedule", namespace, name, {"metadata": {"annotations": {names.DRILL: value}}})
+    return {"schedule": name, "watch": f"{RECOVERY}?{urlencode({'namespace': namespace, 'cluster': cluster})}"}
+
+
+async def existing_copies(
+    kube: Kube, cluster: str, listed: Sequence[models.Restore], restores: Sequence[Object]
+) -> list[models.Copy]:
+    """Return the clusters that the listed Restores have made, unless they were deleted or replaced since."""
+    by_name = {restore["metadata"]["name"]: restore for restore in restores}
+    copies = []
+    for entry in listed:
+        if entry["state"] != "Complete" or entry["cluster"] == cluster:
+            continue
+        with suppress(Forbidden):
+            target = await kube.get("DatabaseCluster", entry["namespace"], entry["cluster"])
+            if target is not None and (copy := recovery.copy(by_name[entry["name"]], target)):
+                copies.append(copy)
+    return copies

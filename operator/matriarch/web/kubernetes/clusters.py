@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from matriarch.common.units import parse_size
-from matriarch.decide.health.cluster import assess_cluster
+from matriarch.decide.health.cluster import assess_cluster, is_switchover_ending
 from matriarch.decide.health.rules import rule_for
 from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
@@ -76,6 +76,10 @@ def _summary(cluster: Object, assessment: Assessment) -> models.ClusterSummary:
     status = status_of(cluster)
     by_type = conditions(cluster)
     state, message = health.overall_health(by_type, assessment)
+    phase = status.get("phase") or "Pending"
+    if is_switchover_ending(cluster, datetime.now(UTC)):
+        phase = "SwitchingOver"
+        message = f"{leader(cluster)} has taken over as the primary."
     backups = next((each["status"] for each in by_type if each["type"] == "BackupHealthy"), "Unknown")
     if health.backup_faults(assessment):
         backups = "False"
@@ -86,7 +90,7 @@ def _summary(cluster: Object, assessment: Assessment) -> models.ClusterSummary:
         "engine": spec.get("engine") or "postgresql",
         "version": status.get("postgresVersion") or (status.get("sqlite") or {}).get("version"),
         "health": state,
-        "phase": status.get("phase") or "Pending",
+        "phase": phase,
         "message": message,
         "primary": leader(cluster),
         "instances": total_instances(cluster),

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from typing import TypeVar
 
 from matriarch.common.errors import Refused
 from matriarch.common.text_limits import MAX_ECHOED_INPUT
+from matriarch.decide.backup.record import BackupRecord
 from matriarch.decide.cluster.stale_status import corrected
 from matriarch.kube.client import Kube, Object
 from matriarch.kube.current_status import list_leases, with_current_status
@@ -15,6 +19,8 @@ from matriarch.resources import names
 from matriarch.resources.members import PARENT_LABEL, owner_of
 from matriarch.web import models
 from matriarch.web.kubernetes import clusters
+
+T = TypeVar("T")
 
 MAX_NAMESPACES = 100
 """How many namespaces are tried one by one for a caller who may not list clusters in all of them."""
@@ -81,28 +87,54 @@ async def list_summaries(kube: Kube, namespace: str | None) -> list[models.Clust
     return sorted((each["summary"] for each in listed), key=lambda each: (each["namespace"], each["name"]))
 
 
-async def discover_fleet(kube: Kube, default_namespace: str) -> models.Fleet:
-    """Return every cluster that the caller may list and can find. Raises Forbidden if every list is denied.
+async def list_deleted(kube: Kube, namespace: str | None) -> list[models.DeletedCluster]:
+    """Return the clusters that have good Backups, but no DatabaseCluster."""
+
+    def identity(cluster: Object) -> Object:
+        return {"place": (cluster["metadata"]["namespace"], cluster["metadata"]["name"])}
+
+    existing = {each["place"] for each in await kube.list("DatabaseCluster", namespace, keep=identity)}
+
+    def orphan(backup: Object) -> Object | None:
+        place = (backup["metadata"]["namespace"], backup["spec"]["cluster"])
+        is_part = any(owner["kind"] == "Backup" for owner in backup["metadata"].get("ownerReferences") or ())
+        if place in existing or is_part or not BackupRecord.parse(backup).is_good:
+            return None
+        return {"place": place, "finished": backup["status"].get("finishedAt") or ""}
+
+    finished: dict[tuple[str, str], list[models.Time]] = defaultdict(list)
+    for each in await kube.list("Backup", namespace, keep=orphan):
+        finished[each["place"]].append(each["finished"])
+    return [
+        {"namespace": place[0], "name": place[1], "backups": len(times), "lastBackupAt": max(times) or None}
+        for place, times in sorted(finished.items())
+    ]
+
+
+async def discover(
+    kube: Kube, default_namespace: str, kind: str, list_in: Callable[[Kube, str | None], Awaitable[list[T]]]
+) -> tuple[list[T], bool]:
+    """Return the entries of every namespace that has a `kind`, and whether the caller may list in all namespaces.
 
     Kubernetes cannot tell in which namespaces a user has permissions. Without a cluster-wide permission, this tries the
-    default namespace, and the others if the caller may list namespaces.
+    default namespace, and the others if the caller may list namespaces. Raises Forbidden if every list is denied.
     """
     with suppress(Forbidden):
-        return {"allNamespaces": True, "clusters": await list_summaries(kube, None)}
+        return await list_in(kube, None), True
     namespaces = {default_namespace}
     with suppress(Forbidden):
         namespaces.update((await list_names(kube, "Namespace", None))[:MAX_NAMESPACES])
-    summaries: list[models.ClusterSummary] = []
+    entries: list[T] = []
     denied: dict[str, Forbidden] = {}
     for namespace in sorted(namespaces):
         try:
-            if await list_names(kube, "DatabaseCluster", namespace):  # most have none, and need no reads of Leases
-                summaries += await list_summaries(kube, namespace)
+            if await list_names(kube, kind, namespace):  # most have none, and need no further reads
+                entries += await list_in(kube, namespace)
         except Forbidden as error:
             denied[namespace] = error
     if len(denied) == len(namespaces):
         raise denied[default_namespace]
-    return {"allNamespaces": False, "clusters": summaries}
+    return entries, False
 
 
 async def is_allowed(kube: Kube, verb: str, kind: str, namespace: str, name: str = "") -> bool:

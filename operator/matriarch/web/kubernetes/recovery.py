@@ -8,32 +8,43 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 
+from matriarch.common.errors import Refused
 from matriarch.decide.backup.record import parse_backups
-from matriarch.decide.backup.recovery_point import recovery_windows
+from matriarch.decide.backup.recovery_point import recovery_windows, why_unreadable
 from matriarch.decide.objects import status_of
 from matriarch.kube.client import Object
+from matriarch.resources import names
 from matriarch.web import models, responses
 
 MAX_ENTRIES = 20
 
 
 def recovery(
-    cluster: Object, backups: Sequence[Object], schedules: Sequence[Object], restores: Sequence[Object]
+    namespace: str,
+    name: str,
+    cluster: Object | None,
+    backups: Sequence[Object],
+    schedules: Sequence[Object],
+    restores: Sequence[Object],
 ) -> models.Recovery:
-    name = cluster["metadata"]["name"]
+    """`cluster` is None if it was deleted. The caller adds the copies."""
     records = parse_backups(backups)
     finished = sorted(responses.timestamp(b.finished_at) for b in records if b.is_good and b.finished_at)
-    backup_names = {backup.name for backup in records}
+    sources = {("backup", backup.name) for backup in records}
+    sources |= {("schedule", schedule["metadata"]["name"]) for schedule in schedules}
     related = [
-        entry
-        for entry in map(responses.restore, restores)
-        if entry["cluster"] == name or entry["backup"] in backup_names
+        responses.restore(restore)
+        for restore in restores
+        if restore["spec"]["target"]["cluster"] == name or _source_of(restore) in sources
     ]
     drills = [_drill(schedule, drill) for schedule in schedules for drill in status_of(schedule).get("drills") or ()]
     return {
         "cluster": name,
-        "namespace": cluster["metadata"]["namespace"],
-        "windows": _shipping_window(cluster) or _archive_windows(cluster),
+        "namespace": namespace,
+        "isDeleted": cluster is None,
+        "windows": (_shipping_window(cluster) or _archive_windows(cluster)) if cluster is not None else [],
+        "isDrilling": any(map(_is_drilling, schedules)),
+        "copies": [],
         "onlyLocal": False,
         "restoreCommand": None,
         "oldestBackupAt": finished[0] if finished else None,
@@ -42,6 +53,47 @@ def recovery(
         "drills": sorted(drills, key=lambda drill: drill["completed"] or "", reverse=True)[:MAX_ENTRIES],
         "restores": sorted(related, key=lambda restore: restore["created"] or "", reverse=True)[:MAX_ENTRIES],
     }
+
+
+def _source_of(restore: Object) -> tuple[str, str] | None:
+    source = restore["spec"]["source"]
+    return next(((kind, source[kind]["name"]) for kind in ("backup", "schedule") if kind in source), None)
+
+
+def copy(restore: Object, target: Object) -> models.Copy | None:
+    """Return None if another cluster has taken the name of the one that the Restore made."""
+    status = status_of(restore)
+    metadata = target["metadata"]
+    if "inPlace" in restore["spec"] or status.get("targetUid", metadata["uid"]) != metadata["uid"]:
+        return None
+    place = f"{metadata['name']} -n {metadata['namespace']}"
+    return {
+        "restore": restore["metadata"]["name"],
+        "name": metadata["name"],
+        "database": None,
+        "tables": None,
+        "rows": (status.get("verification") or {}).get("rows"),
+        "connectCommand": None if target["spec"].get("engine") == "sqlite" else f"matriarch psql {place}",
+        "removeCommand": f"kubectl delete databasecluster {place}",
+    }
+
+
+def schedule_to_drill(cluster: str, schedules: Sequence[Object], requested: str | None) -> str:
+    """Return the name of the requested schedule, or of the only one. Raises Refused."""
+    known = sorted(schedule["metadata"]["name"] for schedule in schedules)
+    if not known:
+        raise Refused(f"{cluster} has no BackupSchedule. A drill tests a schedule's newest backup.", reason="NotFound")
+    if requested is None and len(known) == 1:
+        return str(known[0])
+    if requested is None or requested not in known:
+        raise Refused(f"Set schedule to one of these: {', '.join(known)}.", reason="BadRequest")
+    return requested
+
+
+def _is_drilling(schedule: Object) -> bool:
+    drill = status_of(schedule).get("drill") or {}
+    requested = (schedule["metadata"].get("annotations") or {}).get(names.DRILL)
+    return bool(drill.get("active")) or (bool(requested) and requested != drill.get("handled"))
 
 
 def _archive_windows(cluster: Object) -> list[models.RecoveryWindow]:
@@ -54,7 +106,7 @@ def _shipping_window(cluster: Object) -> list[models.RecoveryWindow]:
     status = status_of(cluster)
     shipping = (status.get("sqlite") or {}).get("shipping") or {}
     condition = next((entry for entry in status.get("conditions") or () if entry["type"] == "Shipping"), None)
-    if condition is None or condition["status"] != "True" or not shipping.get("shippedUntil"):
+    if condition is None or condition["status"] != "True" or not shipping.get("shippedUntil") or why_unreadable(status):
         return []
     kept_from = datetime.now(UTC) - timedelta(days=min(shipping.get("recoveryWindowDays") or 0, 36_500))
     start = max(condition["lastTransitionTime"], responses.timestamp(kept_from))

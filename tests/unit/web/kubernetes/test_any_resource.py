@@ -73,7 +73,7 @@ async def test_no_response_fails(kind: str) -> None:
         documents = (
             health.database_health(overview),
             health.replication_health(overview),
-            recovery.recovery(cluster, backups, schedules, restores),
+            recovery.recovery(TEXT, TEXT, cluster, backups, schedules, restores),
             responses.health(cluster, schedules, datetime.now(UTC)),
             responses.migrations(cluster, [found["Migration"]]),
             *responses.backups(backups, restores, schedules, 1)["backups"],

@@ -38,7 +38,7 @@ BACKUPS = [backup(1, "logical"), backup(2, store="local"), backup(3), backup(10)
     ("inspected", "windows"), [([], [(10, 20)]), ([(3, 5), (10, 12)], [(3, 5), (10, 20)]), ([(3, 21)], [(3, 20)])]
 )
 def test_the_windows_end_where_the_last_primary_reported(inspected: Any, windows: Any) -> None:
-    found = recovery.recovery(cluster(*inspected), BACKUPS, [], [])
+    found = recovery.recovery("prod", "orders", cluster(*inspected), BACKUPS, [], [])
     assert found["windows"] == [{"start": day(start), "end": day(end)} for start, end in windows]
     assert (found["oldestBackupAt"], found["newestBackupAt"]) == (day(1), day(12))
 
@@ -52,10 +52,28 @@ def test_after_a_fault_only_a_later_check_states_a_window(reason: str, checked: 
     status = resource["status"]
     status |= {"recoveryWindow": None, "recoveryFault": {"reason": reason, "since": day(21)}}
     status["backup"]["stores"][0]["wal"]["checkedAt"] = day(checked)
-    assert bool(recovery.recovery(resource, BACKUPS, [], [])["windows"]) == is_stated
+    assert bool(recovery.recovery("prod", "orders", resource, BACKUPS, [], [])["windows"]) == is_stated
 
 
 def test_no_window_is_stated_while_the_store_cannot_be_read() -> None:
     resource = cluster((3, 5))
     resource["status"]["conditions"] = [{"type": "BackupHealthy", "status": "False", "reason": "StoreInaccessible"}]
-    assert recovery.recovery(resource, BACKUPS, [], [])["windows"] == []
+    assert recovery.recovery("prod", "orders", resource, BACKUPS, [], [])["windows"] == []
+
+
+@pytest.mark.parametrize(("reason", "is_stated"), [("BackedUp", True), ("StoreInaccessible", False)])
+def test_the_same_holds_for_the_changes_of_sqlite(reason: str, is_stated: bool) -> None:
+    conditions = [
+        {"type": "Shipping", "status": "True", "reason": "Shipping", "lastTransitionTime": day(1)},
+        {"type": "BackupHealthy", "status": str(is_stated), "reason": reason},
+    ]
+    shipping = {"shippedUntil": day(2), "recoveryWindowDays": 36_500}
+    resource = {"status": {"conditions": conditions, "sqlite": {"shipping": shipping}}}
+    assert bool(recovery.recovery("prod", "orders", resource, [], [], [])["windows"]) == is_stated
+
+
+@pytest.mark.parametrize(("uid", "is_copy"), [("made", True), ("namesake", False)])
+def test_a_later_cluster_with_the_same_name_is_no_copy(uid: str, is_copy: bool) -> None:
+    restore = {"metadata": {"name": "again"}, "spec": {}, "status": {"targetUid": "made"}}
+    target = {"metadata": {"name": "orders-copy", "namespace": "prod", "uid": uid}, "spec": {}}
+    assert (recovery.copy(restore, target) is not None) == is_copy

@@ -32,6 +32,7 @@ from matriarch.decide.restore.recovery_window import (
     RecoveryWindow,
     merge_periods,
     recovery,
+    round_inwards,
 )
 from matriarch.decide.restore.wal_gaps import WalGap, condition, find_gaps
 from matriarch.decide.verdict import Readiness, Verdict
@@ -67,6 +68,16 @@ class Restorable:
     def windows(self) -> list[tuple[datetime, datetime]]:
         """The periods to which a good backup can be recovered, oldest first."""
         return merge_periods((r.first_time, r.last_time) for r in self.recovery.reaches if r.backup in self.good)
+
+    @property
+    def stated_windows(self) -> list[tuple[datetime, datetime]]:
+        """The periods to show to a user. Both ends of each are valid recovery targets."""
+        if not self.segments:  # Without an archive, each is just the end of a backup.
+            return [(first.replace(microsecond=0), last.replace(microsecond=0)) for first, last in self.windows]
+        before_gaps = {span.last_time for span in self.recovery.reaches if span.gap}
+        return [
+            round_inwards(first, last, keeps_end=last in before_gaps) for first, last in self.windows if first < last
+        ]
 
     @property
     def open_gap(self) -> WalGap | None:

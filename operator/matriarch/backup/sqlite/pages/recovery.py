@@ -55,8 +55,8 @@ def apply_changes(
         )
 
 
-def count_restored(connection: apsw.Connection, state: StoredState) -> tuple[int, int]:
-    """Return the tables and rows. Raises Corrupt (VerificationFailed) unless the scan counted as many rows."""
+def count_restored(connection: apsw.Connection, state: StoredState) -> dict[str, int]:
+    """Return each table's rows. Raises Corrupt (VerificationFailed) unless the scan counted as many rows."""
     counts = database.row_counts(connection)
     rows = sum(counts.values())
     last = state.change_sets[-1]
@@ -66,4 +66,4 @@ def count_restored(connection: apsw.Connection, state: StoredState) -> tuple[int
             "time.",
             reason=Reason.VERIFICATION_FAILED,
         )
-    return len(counts), rows
+    return counts

@@ -93,14 +93,7 @@ def recovery_json(restorable: Restorable) -> dict[str, Any]:
 
 
 def stated_windows(restorable: Restorable) -> list[tuple[str, str]]:
-    """Return the restorable periods as text. Both ends of each are valid recovery targets."""
-    if not restorable.segments:  # Without an archive, each is just the end of a backup.
-        return [(_time(first), _time(last)) for first, last in restorable.windows]
-    before_gaps = {span.last_time for span in restorable.recovery.reaches if span.gap}
-    periods = [
-        round_inwards(first, last, keeps_end=last in before_gaps) for first, last in restorable.windows if first < last
-    ]
-    return [(_exact_time(first), _exact_time(last)) for first, last in periods]
+    return [(_exact_time(first), _exact_time(last)) for first, last in restorable.stated_windows]
 
 
 def _ends(span: RecoveryRange) -> tuple[str, str]:
