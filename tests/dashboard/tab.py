@@ -100,10 +100,11 @@ class Tab:
 
 
 @asynccontextmanager
-async def open_tab(browser: Browser, url: str) -> AsyncIterator[Tab]:
+async def open_tab(browser: Browser, url: str, *, time_zone: str | None = None) -> AsyncIterator[Tab]:
     context = await browser.new_context(
         viewport={"width": WIDE[0], "height": WIDE[1]},
         ignore_https_errors=True,  # the web process has generated its own certificate
+        timezone_id=time_zone,
         permissions=["clipboard-read", "clipboard-write"],
     )
     page = await context.new_page()

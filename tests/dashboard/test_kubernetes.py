@@ -6,7 +6,10 @@ There are no nodes. The real controller handles Backups and Restores, and the te
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import shlex
+import sys
 import time
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
@@ -15,17 +18,21 @@ import msgspec
 import pytest
 from playwright.async_api import Browser, Route, expect
 
-from dev.clients.kubectl import wait
+from dev.clients.kubectl import kubectl_command, wait
+from dev.host import PROJECT
+from dev.servers.apiserver import ApiServer
 from matriarch.common.reasons import Reason
 from matriarch.controller.cluster import dependants
 from matriarch.controller.queue import Key
 from matriarch.kube.client import Object
+from matriarch.kube.lease import LOCK, WATCHES_LABEL
 from matriarch.reports.insights import Report
+from matriarch.resources import names
 from matriarch.sql.lock_holders import describe_migration_lock
 from tests.apiserver import sqlite_world
 from tests.apiserver.backup_world import SYSTEM, World, backup_result, failed_result
 from tests.apiserver.jobs.restores import FILE, complete_verify_job, create_cluster_with_backup, restore_result
-from tests.apiserver.web.replicas import Replicas, web, write_lease
+from tests.apiserver.web.replicas import Replicas, seconds_ago, web, write_lease
 from tests.dashboard.tab import MARKUP, Tab, open_tab
 
 __all__ = ["web"]
@@ -109,6 +116,18 @@ async def open_orders(tab: Tab, world: World, page: str = "overview", verbs: str
 async def only(world: World, kind: str) -> Object:
     (found,) = await world.kube.list(kind, world.namespace)
     return found
+
+
+async def run_printed(api_server: ApiServer, printed: str, *more: str) -> str:
+    """Run a command as the page shows it, with a kubeconfig whose own namespace has no cluster."""
+    program, *arguments = shlex.split(printed)
+    start = {"matriarch": [sys.executable, "-m", "matriarch.cli.main"], "kubectl": kubectl_command()}[program]
+    environment = os.environ | {"PYTHONPATH": str(PROJECT / "operator"), "KUBECONFIG": str(api_server.kubeconfig)}
+    pipes = {"stdout": asyncio.subprocess.PIPE, "stderr": asyncio.subprocess.STDOUT}
+    process = await asyncio.create_subprocess_exec(*start, *arguments, *more, env=environment, **pipes)
+    output, _ = await asyncio.wait_for(process.communicate(), 120)
+    assert process.returncode == 0, output.decode()
+    return output.decode()
 
 
 async def test_a_release_shows_its_step_and_what_it_waits_for(world: World, tab: Tab) -> None:
@@ -246,7 +265,7 @@ async def test_permissions_are_the_users_own(world: World, tab: Tab) -> None:
     await create_cluster_with_backup(world)
     await report_primary(world, "orders-1")
     await open_orders(tab, world, verbs="get,list")
-    for action in ("Back up", "Switch over", "Restore to a copy"):
+    for action in ("Back up", "Switch over", "Restore"):
         await tab.button(action).click()
         await expect(tab.dialog.locator(".notice.warning")).to_be_visible()
         await expect(tab.dialog.get_by_role("button")).to_have_text(["Close"])
@@ -348,6 +367,7 @@ async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
         await keyboard.press("Enter")
         await expect(tab.dialog.get_by_role("status")).to_contain_text("Pending")
         (name,) = {item["metadata"]["name"] for item in await world.kube.list("Backup", world.namespace)} - before
+        assert name.startswith("orders-20")
         file = (await world.reconcile("Backup", name))["status"]["backupName"]
         (job,) = [item for item in await world.jobs("backup") if item["metadata"]["ownerReferences"][0]["name"] == name]
         if succeeds:
@@ -356,7 +376,7 @@ async def test_back_up_by_keyboard(world: World, tab: Tab) -> None:
             await world.fail_job(job, failed_result("backup", Reason.STORE_REFUSED, MARKUP))
         await world.reconcile("Backup", name)
         await expect(tab.dialog.locator(".good" if succeeds else ".critical")).to_contain_text(
-            file if succeeds else MARKUP
+            name if succeeds else MARKUP
         )
         await expect(tab.button("Close")).to_be_focused()
         await keyboard.press("Enter")
@@ -383,10 +403,10 @@ async def test_switch_over(world: World, tab: Tab) -> None:
     await expect(tab.page.locator(".instance.primary strong")).to_have_text("orders-3")
 
 
-async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: Tab) -> None:
+async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: Tab, api_server: ApiServer) -> None:
     await create_cluster_with_backup(world)
     await open_orders(tab, world, "backups")
-    await tab.button("Restore good to a copy").click()
+    await tab.button("Restore good").click()
     await expect(tab.dialog.locator(".notice.warning")).to_contain_text("cluster=orders")
     for name in (" ", "orders", MARKUP):
         await tab.dialog.get_by_label("Name of the copy").fill(name)
@@ -410,9 +430,15 @@ async def test_restore_to_a_copy_never_replaces_the_cluster(world: World, tab: T
     file = (await world.reconcile("Restore", name))["status"]["backupName"]
     await world.complete_job(*await world.jobs("restore"), restore_result(file))
     await world.reconcile("Restore", name)
+    await expect(tab.dialog.locator(".copy")).to_contain_text(f"matriarch psql again -n {world.namespace}")
+    remove = await tab.dialog.locator(".code code").last.inner_text()
+    await tab.audit("restore-done")
     await tab.dialog.get_by_role("link", name="again").click()
     await expect(tab.page.locator("h1")).to_have_text("again: overview")
     await expect(tab.dialog).to_have_count(0)
+    await run_printed(api_server, remove, "--wait=false")
+    left = await world.kube.list("DatabaseCluster", world.namespace)
+    assert [each["metadata"]["name"] for each in left if "deletionTimestamp" not in each["metadata"]] == ["orders"]
 
 
 async def test_findings_on_sqlite_ask_for_no_permission(world: World, tab: Tab) -> None:
@@ -424,7 +450,7 @@ async def test_findings_on_sqlite_ask_for_no_permission(world: World, tab: Tab) 
     await expect(tab.page.locator("main")).not_to_contain_text("permission")
 
 
-async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
+async def test_restore_to_a_point_in_time(world: World, tab: Tab, api_server: ApiServer) -> None:
     await world.create_cluster()
     await world.create("Backup", "base", {"cluster": "orders", "method": "physical"})
     store = {"name": "offsite", "s3": {"bucket": "backups"}}
@@ -444,11 +470,22 @@ async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
         "since": "2026-03-01T02:00:09Z",
         "until": "2026-03-03T05:00:09Z",
     }
-    await set_status(world, "DatabaseCluster", "orders", walArchive={"store": "offsite"}, recoveryWindow=window)
+    earlier = {"windows": [{"since": "2026-02-20T00:00:00Z", "until": "2026-02-21T00:00:00Z"}], "checkedAt": ago()}
+    stores = [{"name": "offsite", "place": "s3://backups", "wal": earlier}]
+    status = {"walArchive": {"store": "offsite"}, "recoveryWindow": window, "backup": {"stores": stores}}
+    await set_status(world, "DatabaseCluster", "orders", **status)
+    await world.create("Migration", "shop", {"cluster": "orders", "source": {"image": {"name": "shop:2"}}})
+    deploy = {"name": "0001_init", "run": 1, "deployedAt": "2026-03-02T14:06:00Z"}
+    await set_status(world, "Migration", "shop", deployHistory=[deploy])
     await open_orders(tab, world, "backups")
-    await expect(tab.page.locator(".stats")).to_contain_text("2 d 3 h")
-    await tab.button("Restore to a copy").click()
+    await expect(tab.page.locator(".stats")).to_contain_text("3 d 3 h")
+    await expect(tab.page.locator(".timeline-gap")).to_have_count(1)
+    await expect(tab.page.locator(".timeline-deploy")).to_have_count(1)
+    await tab.audit("timeline")
+    await tab.button("Restore").click()
     await tab.dialog.get_by_label("Restore from").select_option("point in time")
+    await tab.dialog.get_by_label("Time (UTC)").fill("2026-02-27T14:05")
+    await expect(tab.dialog).to_contain_text("outside the restorable ranges")
     await tab.dialog.get_by_label("Time (UTC)").fill("2026-03-02T14:05")
     await tab.button("Start restore").click()
     await expect(tab.dialog.get_by_role("status")).to_be_visible()
@@ -457,6 +494,17 @@ async def test_restore_to_a_point_in_time(world: World, tab: Tab) -> None:
         "target": {"cluster": "orders-copy"},
         "recoveryTarget": {"time": "2026-03-02T14:05:00Z"},
     }
+    await tab.button("Close").click()
+    await expect(tab.card("Restores")).to_contain_text("Mar 2, 14:05:00 UTC")
+
+    await tab.button("Pick a time").click()
+    await tab.dialog.get_by_label("Restore into").select_option("original")
+    await run_printed(api_server, await tab.dialog.locator(".code code").inner_text(), "--yes", "--no-wait")
+    (in_place,) = [
+        each["spec"] for each in await world.kube.list("Restore", world.namespace) if "inPlace" in each["spec"]
+    ]
+    assert in_place["target"] == {"cluster": "orders"}
+    assert datetime.fromisoformat(in_place["recoveryTarget"]["time"]) == datetime.fromisoformat(window["until"])
 
 
 async def test_the_overview_lists_the_members_and_a_link_that_is_down(world: World, tab: Tab) -> None:
@@ -471,8 +519,10 @@ async def test_the_overview_lists_the_members_and_a_link_that_is_down(world: Wor
     ]
     topology = {"mode": "multi-primary", "engine": "pglogical", "members": members, "links": links}
     await report_primary(world, "orders-1", topology=topology)
+    await set_status(world, "DatabaseCluster", "orders", leadership={"mode": "alone"})
     await open_orders(tab, world)
     await expect(tab.card("Members").get_by_role("link")).to_have_text(["orders-w1", "orders-w2"])
+    await expect(tab.page.locator("main")).not_to_contain_text("Single instance")
     await expect(tab.card("Members")).to_contain_text("w2: down")
     await expect(tab.card("Members")).to_contain_text("w1: lag 12 ms")
     await tab.audit("members")
@@ -486,3 +536,133 @@ async def test_the_overview_shows_a_running_import(world: World, tab: Tab) -> No
     await set_status(world, "DatabaseCluster", "orders", conditions=conditions)
     await open_orders(tab, world)
     await expect(tab.page.locator(".notice.info", has_text="Import.")).to_contain_text(message)
+
+
+async def test_a_deleted_cluster_is_found_and_restored(world: World, tab: Tab) -> None:
+    await create_cluster_with_backup(world)
+    await world.kube.patch("DatabaseCluster", world.namespace, "orders", {"metadata": {"finalizers": None}})
+    await world.kube.delete("DatabaseCluster", world.namespace, "orders")
+    await tab.sign_in(token_for(world, "user", "get,list,create"))
+    await tab.audit("fleet-deleted")
+    await tab.card("Deleted clusters").get_by_role("link", name="orders").click()
+    await expect(tab.page.locator(".page-header .badge")).to_have_text("Deleted")
+    await expect(tab.button("Back up")).to_have_count(0)
+    await tab.loaded()
+    await tab.audit("backups-deleted")
+    await tab.button("Restore good").click()
+    await tab.button("Start restore").click()
+    await expect(tab.dialog.get_by_role("status")).to_contain_text("Pending")
+    restore = await only(world, "Restore")
+    assert restore["spec"] == {"source": {"backup": {"name": "good"}}, "target": {"cluster": "orders"}}
+
+    await tab.page.goto(f"{tab.url}/#/clusters/{world.namespace}/never/backups")
+    await expect(tab.page.locator(".empty")).to_contain_text("Not found")
+
+
+async def test_a_drill_is_requested_once(world: World, tab: Tab) -> None:
+    await create_cluster_with_backup(world)
+    for name in ("hourly", "nightly"):
+        await world.create("BackupSchedule", name, {"cluster": "orders", "cron": "0 2 * * *"})
+
+    async def requests() -> list[str | None]:
+        schedules = await world.kube.list("BackupSchedule", world.namespace)
+        return [each["metadata"].get("annotations", {}).get(names.DRILL) for each in schedules]
+
+    async def lose_response(route: Route) -> None:
+        await route.fetch()
+        await route.abort()
+
+    await open_orders(tab, world, "backups")
+    await tab.page.route("**/api/database/drill?*", lose_response, times=1)
+    await tab.button("Start a drill").click()
+    await tab.dialog.get_by_label("Schedule").select_option("nightly")
+    await tab.button("Start drill").click()
+    await expect(tab.dialog.get_by_role("alert")).to_be_visible()
+    hourly, nightly = await requests()
+    assert (hourly, bool(nightly)) == (None, True)
+    await tab.button("Start drill").click()
+    await tab.button("Close").click()
+    assert await requests() == [None, nightly]
+    await expect(tab.card("Restore drills").locator(".badge")).to_have_text("Running")
+
+
+async def test_an_open_switchover_dialog_keeps_its_target(world: World, tab: Tab) -> None:
+    await world.create_cluster()
+    await report_primary(world, "orders-1")
+    await open_orders(tab, world)
+    await tab.button("Switch over").click()
+    await report_primary(world, "orders-1", lost="orders-2")
+    await expect(tab.page.locator(".page-header .badge")).to_have_text("Degraded")
+    await expect(tab.dialog.get_by_label("New primary")).to_have_value("orders-2")
+    await report_primary(world, "orders-2")
+    await expect(tab.dialog.get_by_role("button")).to_have_text(["Close"])
+
+
+async def test_the_end_of_a_switchover_and_hibernation_are_no_alarm(world: World, tab: Tab) -> None:
+    await world.create_cluster()
+    await report_primary(world, "orders-1", switchover={"to": "orders-3", "state": "running", "startedAt": ago()})
+    await write_lease(world, "orders-3", 14)
+    await world.create("DatabaseCluster", "archive", sqlite_world.SPEC)
+    asleep = {"type": "Available", "status": "False", "reason": "Hibernated", "lastTransitionTime": ago()}
+    await set_status(world, "DatabaseCluster", "archive", phase="Hibernated", conditions=[asleep])
+    await tab.sign_in(token_for(world, "user", "get,list"))
+    await expect(tab.card("Clusters").locator(".wide .badge")).to_have_text(["Switching over", "Hibernated"])
+    await expect(tab.page.locator(".stats .critical")).to_have_count(0)
+    await tab.page.get_by_role("link", name="orders").click()
+    await expect(tab.page.locator(".assessment")).to_be_visible()
+    await expect(tab.page.get_by_role("list", name="Problems")).to_have_count(0)
+
+
+async def test_the_problems_commands_reach_the_cluster(world: World, tab: Tab, api_server: ApiServer) -> None:
+    await create_cluster_with_backup(world)
+    faults = {"BackupHealthy": "Overdue", "DatabasesPresent": "DatabaseMissing", "PoolerAvailable": "NoPod"}
+    conditions = [
+        {"type": kind, "status": "False", "reason": reason, "message": reason, "lastTransitionTime": ago()}
+        for kind, reason in faults.items()
+    ]
+    available = {"type": "Available", "status": "True", "reason": "Serving", "lastTransitionTime": ago()}
+    await set_status(world, "DatabaseCluster", "orders", conditions=[available, *conditions])
+    await open_orders(tab, world)
+    await tab.audit("problems")
+
+    async def follow(reason: str, *more: str) -> str:
+        return await run_printed(api_server, await tab.page.locator(f"[data-reason={reason}] code").inner_text(), *more)
+
+    assert "good" in await follow("DatabaseMissing")
+    assert world.namespace in await follow("NoPod")  # There are no nodes, so kubectl says where it has looked.
+    await follow("Overdue", "--no-wait")
+    assert len(await world.kube.list("Backup", world.namespace)) == 2
+
+
+async def test_the_operator_is_down(world: World, tab: Tab, api_server: ApiServer) -> None:
+    await create_cluster_with_backup(world)
+    await report_primary(world, "orders-1", reportedAt=ago(minutes=10))
+    metadata = {"name": LOCK, "namespace": world.namespace, "labels": {WATCHES_LABEL: world.namespace}}
+    spec = {"holderIdentity": "one", "leaseDurationSeconds": 45, "renewTime": seconds_ago(300)}
+    await world.kube.create({"kind": "Lease", "metadata": metadata, "spec": spec})
+    await open_orders(tab, world)
+    await expect(tab.page.locator(".page-header .badge")).to_have_text("Stale")
+    await expect(tab.card("Topology")).not_to_contain_text("Ready")
+    await tab.audit("operator-down")
+    await run_printed(api_server, await tab.page.locator("[data-reason=NoActiveOperator] code").inner_text())
+    await tab.open("backups")
+    await expect(tab.page.locator("[data-reason=NoActiveOperator]")).to_be_visible()
+    await expect(tab.card("Backups")).to_contain_text("good")
+
+
+@pytest.mark.parametrize("page", ["overview", "backups", "fleet"])
+async def test_the_api_server_is_down(world: World, tab: Tab, api_server: ApiServer, page: str) -> None:
+    await create_cluster_with_backup(world)
+    await report_primary(world, "orders-1")
+    await open_orders(tab, world)
+    await tab.open(page)
+    main = tab.page.locator("main")
+    await expect(main).to_contain_text("Healthy")
+    api_server.stop()
+    try:
+        await expect(main.locator(".lost")).to_contain_text("API server", timeout=90_000)
+        await expect(main).not_to_contain_text(re.compile("Healthy|are healthy|ecoverable|caught up"))
+        await tab.audit(f"api-server-down-{page}")
+    finally:
+        await asyncio.to_thread(api_server.start)
+    await expect(main).to_contain_text("Healthy", timeout=90_000)

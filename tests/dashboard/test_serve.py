@@ -64,8 +64,7 @@ async def test_from_a_slow_database_to_the_fix_by_keyboard(
             await tab.audit("serve-queries")
 
             await tab.open("overview")
-            for unsupported in ("Switch over", "Restore to a copy"):
-                await expect(tab.button(unsupported)).to_have_count(0)
+            await expect(tab.button("Switch over")).to_have_count(0)
             chart = page.get_by_role("slider", name="Storage")
             await expect(chart).not_to_have_attribute("aria-valuemax", "0", timeout=60_000)  # a second sample
             await tab.tab_to(chart)
@@ -185,10 +184,9 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
         async with open_tab(browser, link) as tab:
             await tab.page.goto(link)
             await expect(tab.page.locator(".page-header")).to_contain_text("SQLite")
-            for name in ("activity", "queries", "migrations"):
-                await tab.open(name)
-                await expect(tab.page.locator(".empty")).to_be_visible()
-                await expect(tab.button("Retry now")).to_have_count(0)
+            await expect(tab.page.get_by_role("link", name=re.compile("^(Activity|Queries)$"))).to_have_count(0)
+            await tab.open("migrations")
+            await expect(tab.page.locator(".empty")).to_be_visible()
             async for name in tab.every_page():
                 await expect(tab.page.locator(".failure"), name).to_have_count(0)
             await tab.open("connect")
@@ -197,7 +195,7 @@ async def test_sqlite_backup_restore_and_a_server_that_stops(browser: Browser, t
             await expect(tab.card("Tables")).to_contain_text("notes")
             await tab.open("backups")
             await expect(tab.card("Backups")).to_contain_text("Complete")  # the first one is taken at the start
-            for action, confirm in (("Back up", "Start backup"), ("Restore to a copy", "Start restore")):
+            for action, confirm in (("Back up", "Start backup"), ("Restore", "Start restore")):
                 await tab.button(action).click()
                 if confirm == "Start restore":
                     await tab.dialog.get_by_label("Name of the copy").fill("copy")
@@ -235,7 +233,7 @@ async def test_one_database_shows_how_to_restore_and_nothing_of_a_cluster(browse
 
             await tab.open("backups")
             await expect(tab.card("Backups").locator("[data-label=Rows]")).to_have_text("2")
-            await expect(main).not_to_contain_text(re.compile("Point-in-time|drill|Kubernetes"))
+            await expect(main).not_to_contain_text("Kubernetes")
             command = await tab.card("How to restore").locator(".code code").inner_text()
             await tab.audit("single-backups")
 

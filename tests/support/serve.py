@@ -9,6 +9,7 @@ import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -98,10 +99,13 @@ class Serve(Client):
         port = free_port("127.0.0.1")
         super().__init__(port, folder.absolute() / f"serve-{port}.log", TOKEN if has_token else None)
         arguments = [*map(str, command), "--port", str(port), *(token_option(folder) if has_token else ())]
+        self._launch = partial(subprocess.Popen, arguments, cwd=folder, env=environment, stdin=subprocess.DEVNULL)
+        self.start()
+
+    def start(self) -> None:
+        """After `stop` or `kill`, this starts it again on the same port."""
         with self.log.open("w") as log:
-            self.process = subprocess.Popen(
-                arguments, cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+            self.process = self._launch(stdout=log, stderr=log)
 
     def __enter__(self) -> Self:
         try:

@@ -20,12 +20,12 @@ export const activity = (cluster) => poll(clusterPath("activity", cluster), 2000
 export const inspection = (cluster, topic) => poll(clusterPath(`inspect/${topic}`, cluster), 30_000);
 export const forecast = (cluster) => poll(clusterPath("forecast", cluster), 60_000);
 export const backups = (cluster) => poll(clusterPath("backup", cluster, { action: "list", limit: BACKUP_LIMIT }), 5000);
-export const backupHealth = (cluster) => poll(clusterPath("backup", cluster, { action: "health" }), 15_000);
 export const recovery = (cluster) => poll(clusterPath("recovery", cluster), 5000);
-export const migrations = (cluster) => poll(clusterPath("migrations/status", cluster), 5000);
+export const migrations = (cluster, intervalMs = 5000) => poll(clusterPath("migrations/status", cluster), intervalMs);
 export const maintenance = (cluster) => poll(clusterPath("maintenance", cluster), 30_000);
 export const audit = (cluster) => poll(clusterPath("audit", cluster), 60_000);
 export const events = (cluster) => poll(clusterPath("events", cluster), 5000);
+export const deletedClusters = (namespace) => poll(`/api/clusters/deleted${queryString({ namespace })}`, 30_000);
 export const operation = ({ watch }) => poll(watch, 1000);
 
 /** A large fleet is expensive to list, so it is polled less often. */
@@ -37,4 +37,5 @@ export function fleet(namespace) {
 
 export const cancel = (cluster, id) => request(clusterPath("activity/cancel", cluster), { id });
 export const promote = (cluster, nodeId) => request(clusterPath("replication/promote", cluster), { nodeId });
-export const startBackupOrRestore = (cluster, body) => request(clusterPath("backup", cluster), body);
+export const startBackupOrRestore = (cluster, body, key) => request(clusterPath("backup", cluster), body, key);
+export const startDrill = (cluster, body, key) => request(clusterPath("drill", cluster), body, key);

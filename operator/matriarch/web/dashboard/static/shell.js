@@ -2,15 +2,15 @@
 
 import { backUp } from "./actions/backup.js";
 import { actionButton, dialog } from "./actions/dialog.js";
-import { restoreToCopy } from "./actions/restore.js";
+import { restore } from "./actions/restore.js";
 import { switchOver } from "./actions/switchover.js";
 import * as api from "./api.js";
-import { engineName, healthBadge, notice } from "./components/basics.js";
+import { badge, engineName, healthBadge, notice } from "./components/basics.js";
 import { icon } from "./components/icons.js";
-import { emptyState, withData } from "./components/states.js";
+import { emptyState, lostNotice, withData } from "./components/states.js";
 import { h } from "./core/dom.js";
 import * as format from "./core/format.js";
-import { staleResources } from "./core/poll.js";
+import { isLost, staleResources } from "./core/poll.js";
 import { clusterLink, fleetLink } from "./core/router.js";
 import { theme, token } from "./core/session.js";
 import { activityPage } from "./pages/activity.js";
@@ -42,6 +42,7 @@ const CLUSTER_PAGES = new Map([
   ["connect", connectPage],
 ]);
 const INSTANCE_PAGES = ["findings", "queries", "tables", "forecasts"]; // normally read from the primary
+const POSTGRESQL_PAGES = ["activity", "queries"]; // SQLite keeps no statement statistics
 const NEXT_THEME = { system: "light", light: "dark", dark: "system" };
 
 export function pageTitle({ page, cluster }) {
@@ -50,17 +51,18 @@ export function pageTitle({ page, cluster }) {
 
 export function shell(route, session) {
   if (session.mode === "local" && !route.cluster) openOnlyCluster();
-  const { heading, subtitle, actions, body } = route.cluster
+  const { heading, subtitle, actions, body, pages, isExplained } = route.cluster
     ? clusterContent(route, session)
     : fleetContent(route, session);
   const openDialog = dialog();
   const stale = staleResources(); // after everything that polls
-  const liveness = h("span.liveness", { class: stale.length ? "warning" : "good" }, stale.length ? "Stale" : "Live");
+  const isLive = !stale.length && !isExplained;
+  const liveness = h("span.liveness", { class: isLive ? "good" : "warning" }, isLive ? "Live" : "Stale");
   return h(
     "div.shell",
     { key: "shell" },
     h("button.button.skip", { onclick: () => document.querySelector("h1").focus() }, "Skip to content"),
-    sidebar(route, session),
+    sidebar(route, session, pages),
     h(
       "main.stack",
       h(
@@ -68,7 +70,7 @@ export function shell(route, session) {
         h("div", h("div.row", heading), h("p.muted", subtitle)),
         h("div.row", liveness, actions),
       ),
-      h("div.stale", { role: "status" }, stale.length > 0 && staleNotice(stale)),
+      h("div.stale", { role: "status" }, stale.length > 0 && !isExplained && staleNotice(stale)),
       h("div.stack", { key: JSON.stringify([route.page, route.cluster]) }, body),
     ),
     openDialog,
@@ -85,29 +87,62 @@ function fleetContent({ params }, session) {
     heading: h("h1", { tabindex: -1 }, "Fleet"),
     subtitle: "Database clusters that you have access to",
     body: fleetPage({ params, session }),
+    isExplained: isLost(api.fleet(params.namespace)),
   };
 }
 
 function clusterContent({ cluster, page, params }, session) {
   const resource = api.overview(cluster);
-  const summary = resource.data?.summary;
-  const context = { cluster, params, session, overview: resource.data };
-  const drawPage = CLUSTER_PAGES.get(page) ?? (() => h("div.card", emptyState("info", "There is no such page")));
-  const canSwitchOver = session.mode !== "local" && resource.data?.replication.nodes.length > 1;
-  const actions = [backUp, canSwitchOver && switchOver, restoreToCopy];
+  const isLocal = session.mode === "local";
+  const title = h("h1", { tabindex: -1 }, cluster.name, h("span.visually-hidden", `: ${page}`));
+  if (resource.error?.status === 404 && api.recovery(cluster).data?.isDeleted) {
+    const context = { cluster, params, session };
+    return {
+      heading: [title, badge("neutral", "Deleted")],
+      subtitle: `Namespace ${cluster.namespace}`,
+      actions: actionButton(restore, context),
+      body: backupsPage(context),
+      pages: ["backups"],
+    };
+  }
+
+  const overview = isLost(resource) ? withoutVerdict(resource.data) : resource.data;
+  const summary = overview?.summary;
+  const context = { cluster, params, session, overview };
+  const pages = [...CLUSTER_PAGES.keys()].filter(
+    (name) => summary?.engine !== "sqlite" || !POSTGRESQL_PAGES.includes(name),
+  );
+  const drawPage = pages.includes(page) ? CLUSTER_PAGES.get(page) : noSuchPage;
+  const canSwitchOver = !isLocal && overview?.replication.nodes.length > 1;
   return {
-    heading: [
-      h("h1", { tabindex: -1 }, cluster.name, h("span.visually-hidden", `: ${page}`)),
-      summary && healthBadge(summary),
-    ],
-    subtitle: [summary && engineName(summary), session.mode !== "local" && `Namespace ${cluster.namespace}`]
+    heading: [title, summary && healthBadge(summary)],
+    subtitle: [summary && engineName(summary), !isLocal && `Namespace ${cluster.namespace}`]
       .filter(Boolean)
       .join(" · "),
-    actions: summary && actions.map((action) => action && actionButton(action, context)),
-    body: withData(resource, session.mode === "local" ? "this database" : "this cluster", () => [
-      INSTANCE_PAGES.includes(page) && outageNotice(resource.data),
+    actions:
+      summary &&
+      [backUp, canSwitchOver && switchOver, restore].map((action) => action && actionButton(action, context)),
+    body: withData(resource, isLocal ? "this database" : "this cluster", () => [
+      isLost(resource) && lostNotice(resource, session),
+      INSTANCE_PAGES.includes(page) && outageNotice(overview),
       drawPage(context),
     ]),
+    pages,
+    isExplained: isLost(resource),
+  };
+}
+
+const noSuchPage = () => h("div.card", emptyState("info", "There is no such page"));
+
+// An old verdict would pass for a current one. The facts remain, because they may help with the recovery.
+function withoutVerdict({ summary, replication, ...rest }) {
+  const nodes = replication.nodes.map((node) => ({ ...node, state: "unknown", message: null }));
+  return {
+    ...rest,
+    assessment: null,
+    conditions: [],
+    summary: { ...summary, health: "unknown", backupsHealthy: null, maxLagSeconds: null },
+    replication: { ...replication, nodes, topology: null },
   };
 }
 
@@ -124,7 +159,7 @@ function staleNotice(stale) {
   return notice("warning", `Showing data from ${format.dateTime(updatedAt)}.`, cause, " The page keeps retrying.");
 }
 
-function sidebar({ cluster, page }, session) {
+function sidebar({ cluster, page }, session, pages = []) {
   const link = (name, href, extra) =>
     h(
       "a.nav-item",
@@ -143,10 +178,7 @@ function sidebar({ cluster, page }, session) {
         "nav",
         { "aria-label": "Pages" },
         session.mode !== "local" && [link("fleet", fleetLink()), cluster && h("p.nav-label", cluster.name)],
-        cluster &&
-          [...CLUSTER_PAGES.keys()].map((name) =>
-            link(name, clusterLink(cluster, name), name === "findings" && findingCount(cluster)),
-          ),
+        pages.map((name) => link(name, clusterLink(cluster, name), name === "findings" && findingCount(cluster))),
       ),
       h(
         "div.sidebar-footer",
@@ -161,6 +193,8 @@ function sidebar({ cluster, page }, session) {
           "p.muted",
           session.user && [session.user.replace(/^system:serviceaccount:(.+):/, "$1/"), h("br")],
           `Version ${session.version}`,
+          h("br"),
+          "Times are in UTC",
         ),
       ),
     ),

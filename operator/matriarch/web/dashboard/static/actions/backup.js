@@ -1,6 +1,7 @@
 // Take a backup now.
 
 import * as api from "../api.js";
+import { backupName } from "../components/backup-name.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
 
@@ -32,6 +33,6 @@ export const backUp = {
     ],
   }),
 
-  start: ({ cluster }, { method }) => api.startBackupOrRestore(cluster, { action: "create", method }),
-  success: ({ backupId, storedBytes }) => `${backupId} is stored (${format.bytes(storedBytes)}).`,
+  start: ({ cluster }, { method }, key) => api.startBackupOrRestore(cluster, { action: "create", method }, key),
+  success: (backup, { session }) => `${backupName(backup, session)} is stored (${format.bytes(backup.storedBytes)}).`,
 };

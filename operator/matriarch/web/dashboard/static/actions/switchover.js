@@ -10,11 +10,14 @@ export const switchOver = {
   permission: "promote",
   requirement: ({ cluster }) => `It needs the permission to patch databaseclusters in namespace ${cluster.namespace}.`,
 
-  form({ overview: { replication }, values }) {
-    const candidates = replication.nodes.filter(({ promotable }) => promotable);
-    if (!candidates.length) return { obstacle: "No replica is ready to become the primary." };
-    // The user's choice stays selected if it stops being a candidate. The server then rejects it, with the reason.
-    const listed = replication.nodes.filter(({ name, promotable }) => promotable || name === values.nodeId);
+  // The candidates are those of the moment when the dialog opened, so that the choice never changes by itself. The
+  // server rejects one that is no longer ready, with the reason.
+  form({ cluster, overview: { replication } }) {
+    const primary = api.overview(cluster).data?.replication.primary ?? replication.primary;
+    if (primary !== replication.primary)
+      return { obstacle: `${primary} has become the primary since you opened this dialog.` };
+    const listed = replication.nodes.filter(({ promotable }) => promotable);
+    if (!listed.length) return { obstacle: "No replica is ready to become the primary." };
     const option = ({ name, lagBytes }) =>
       h("option", { key: name, value: name }, `${name}: lag ${format.bytes(lagBytes)}`);
     return {

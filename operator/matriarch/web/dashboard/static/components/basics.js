@@ -25,6 +25,7 @@ export function stateBadge(state) {
 
 /** Return the tone and the label of a cluster's health. */
 export function describeHealth({ health, phase }) {
+  if (health === "unknown") return ["neutral", "Unknown"];
   if (phase === "Hibernated") return ["neutral", phase];
   if (phase === "StatusStale") return [HEALTH_TONES[health], "Stale"];
   if (phase === "SwitchingOver") return [health === "unavailable" ? "warning" : "info", "Switching over"];

@@ -105,9 +105,8 @@ export function roundUp(value, base) {
 
 export function timeTicks({ start, end }) {
   const step = TICK_STEPS.find((candidate) => (end - start) / candidate <= 4) ?? TICK_STEPS.at(-1);
-  const offset = new Date(start * 1000).getTimezoneOffset() * 60; // ticks fall on round local times
   const ticks = [];
-  for (let time = Math.ceil((start - offset) / step) * step + offset; time <= end; time += step) {
+  for (let time = Math.ceil(start / step) * step; time <= end; time += step) {
     ticks.push([time, (step < 86400 ? format.clock : format.day)(time * 1000)]);
   }
   return ticks;

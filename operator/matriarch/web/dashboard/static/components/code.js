@@ -37,6 +37,11 @@ export function codeBlock(name, text, content = text) {
   );
 }
 
+/** Quote a word for a shell, if it needs that. */
+export function shellWord(word) {
+  return /^[\w.:+-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
+}
+
 /** The command `matriarch VERB` for a cluster. */
 export function commandBlock(verb, { name, namespace }, ...options) {
   return codeBlock(`${verb} command`, ["matriarch", verb, name, "-n", namespace, ...options].join(" "));

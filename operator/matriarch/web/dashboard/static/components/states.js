@@ -1,7 +1,9 @@
 // What a page shows instead of data: while it loads, if there is none, and if it is forbidden or unavailable.
 
 import { h } from "../core/dom.js";
+import * as format from "../core/format.js";
 import { refreshAll } from "../core/poll.js";
+import { notice } from "./basics.js";
 import { icon } from "./icons.js";
 
 export function emptyState(iconName, title, ...content) {
@@ -22,6 +24,15 @@ export function withData(resource, subject, view) {
     { key: `no ${subject}` },
     resource.error ? errorState(resource.error, subject) : loading(subject),
   );
+}
+
+/** Explain why a resource for which `isLost` holds shows no verdict. */
+export function lostNotice({ updatedAt, error }, session) {
+  const isServeDown = session.mode === "local" && (!error || error.status === 0 || error.reason === "Unexpected");
+  const cause = error?.message ?? "The server does not respond.";
+  const consequence = isServeDown && " If `matriarch serve` has stopped, so have its backups.";
+  const text = [`The last report is from ${format.dateTime(updatedAt)}. ${cause}`, consequence];
+  return h("div.lost", { key: "lost" }, notice("warning", "The state is unknown.", text));
 }
 
 export function loading(subject) {

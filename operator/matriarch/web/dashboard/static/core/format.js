@@ -41,8 +41,9 @@ export const relativeTime = known((time) => {
   return age > 0 ? `${span} ago` : `in ${span}`;
 });
 
+// All times are in UTC, like those in messages and commands. A local time is ambiguous when the clocks go back.
 const timeFormat = (options) => {
-  const formatter = new Intl.DateTimeFormat("en", { hourCycle: "h23", ...options });
+  const formatter = new Intl.DateTimeFormat("en", { hourCycle: "h23", timeZone: "UTC", ...options });
   return known((time) => formatter.format(new Date(time)));
 };
 const DAY = { month: "short", day: "numeric" };

@@ -13,7 +13,7 @@ export class ApiError extends Error {
 }
 
 /** Return the JSON body of the response, or throw ApiError. A request with a `body` is a POST. */
-export async function request(path, body) {
+export async function request(path, body, idempotencyKey) {
   let response, result;
   try {
     // The path is made relative, so that the dashboard also works behind a proxy that adds a prefix.
@@ -22,6 +22,7 @@ export async function request(path, body) {
       headers: {
         ...(token.get() && { Authorization: `Bearer ${token.get()}` }),
         ...(body && { "Content-Type": "application/json", Prefer: "respond-async" }),
+        ...(idempotencyKey && { "Idempotency-Key": idempotencyKey }),
       },
       body: body && JSON.stringify(body),
       signal: AbortSignal.timeout(TIMEOUT_MS),

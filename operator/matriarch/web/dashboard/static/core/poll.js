@@ -8,6 +8,7 @@ import { redraw } from "./redraw.js";
 
 const MAX_BACKOFF_MS = 30_000;
 const SLOW_RESPONSE_MS = 5_000; // data counts as stale while its refresh takes longer than this
+const SILENCE_MS = 15_000; // a refresh that is this late means that the server is lost
 const DISCARDS_DATA = [403, 404]; // the previous data must not remain visible after these statuses
 
 const resources = new Map();
@@ -48,6 +49,11 @@ export function refreshAll() {
 export function staleResources() {
   const isSlow = ({ loadingSince }) => loadingSince && Date.now() - loadingSince > SLOW_RESPONSE_MS;
   return [...used].map((path) => resources.get(path)).filter((one) => one.data && (one.error || isSlow(one)));
+}
+
+/** Return whether the data is too old for a verdict, because its server has failed or is silent. */
+export function isLost({ data, error, updatedAt, intervalMs }) {
+  return Boolean(data) && (Boolean(error) || Date.now() - updatedAt > intervalMs + SILENCE_MS);
 }
 
 async function load(resource) {

@@ -16,8 +16,6 @@ const SHOWN_BLOCKERS = 3;
 const keyOf = ({ instance, pid, id }) => id ?? `${instance}/${pid}`;
 
 export function activityPage(context) {
-  if (context.overview.summary.engine === "sqlite")
-    return h("div.card", emptyState("activity", "SQLite does not report running statements"));
   return withData(api.activity(context.cluster), "running statements", (activity) => [
     queryTextNotice(activity, context.cluster),
     skippedCard(activity.skipped),

@@ -1,60 +1,89 @@
 // What can be restored, the evidence that it can, and the lists of backups, drills and restores.
 
-import { actionButton } from "../actions/dialog.js";
-import { isRestorable, restoreToCopy } from "../actions/restore.js";
+import { actionButton, openDialog } from "../actions/dialog.js";
+import { drill } from "../actions/drill.js";
+import { localSteps, restore } from "../actions/restore.js";
 import * as api from "../api.js";
+import { assessmentView } from "../components/assessment.js";
+import { backupName, isRestorable } from "../components/backup-name.js";
 import { badge, card, notice, stateBadge, stats, table, time } from "../components/basics.js";
 import { codeBlock, commandBlock } from "../components/code.js";
+import { copyDetails } from "../components/copy.js";
 import { onlyLocalNotice } from "../components/only-local.js";
 import { emptyState, withData } from "../components/states.js";
-import { timeline } from "../components/timeline.js";
+import { gapsBetween, timeline } from "../components/timeline.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
+import { linkWith } from "../core/router.js";
 
 const DRILL_COLUMNS = [
-  { title: "Schedule", class: "wide", cell: (d) => [d.schedule, h("div.muted", d.message)] },
+  { title: "Drill", class: "wide", cell: (d) => [d.schedule, h("div.muted", d.message)] },
   { title: "Result", cell: (d) => stateBadge(d.result) },
   { title: "Recovery time", class: "numeric", cell: (d) => format.seconds(d.rtoSeconds) },
-  { title: "Data loss, at most", class: "numeric", cell: (d) => format.seconds(d.rpoSeconds) },
+  { field: "rpoSeconds", title: "Data loss, at most", class: "numeric", cell: (d) => format.seconds(d.rpoSeconds) },
   { title: "Finished", class: "numeric", cell: (d) => time(d.completed) },
 ];
-const RESTORE_COLUMNS = [
-  { title: "Restore", class: "wide", cell: (r) => [r.name, h("div.muted", r.message)] },
-  { title: "State", cell: stateCell },
-  { title: "Target", class: "nowrap", cell: (r) => `${r.cluster}${r.inPlace ? " (in place)" : ""}` },
-  { title: "Duration", class: "numeric", cell: duration },
-  { title: "Created", class: "numeric", cell: (r) => time(r.created) },
-];
 
+// A stale status or a lost database also changes what this page means.
+const concernsRecovery = ({ area, type }) =>
+  ["backups", "data"].includes(area) || ["StatusCurrent", "Available"].includes(type);
+
+/** The context has no overview if the cluster was deleted. */
 export function backupsPage(context) {
-  const [recovery, list] = [api.recovery(context.cluster), api.backups(context.cluster)];
-  const health = api.backupHealth(context.cluster).data;
-  const { drills = [], restores = [], windows = [] } = recovery.data ?? {};
-  const isLocal = context.session.mode === "local";
+  const { cluster, overview, session } = context;
+  const [recovery, list] = [api.recovery(cluster), api.backups(cluster)];
   const backups = list.data?.backups ?? [];
+  const isLocal = session.mode === "local";
+  const data = recovery.data;
   return [
-    health?.healthy === false && notice("warning", "Backups need attention.", health.message),
-    onlyLocalNotice(recovery.data),
-    withData(recovery, "the restorable range", (data) =>
-      isLocal
-        ? [localFigures(data, backups), restoreCard(data, backups)]
-        : [clusterFigures(data), restorableRange(data, backups)],
-    ),
-    withData(list, "backups", (data) => backupList(data, context)),
-    drills.length > 0 &&
-      card(
-        "Restore drills",
-        null,
-        table({ label: "Drills", columns: DRILL_COLUMNS, rows: drills, key: (d) => d.schedule + d.completed }),
-      ),
-    restores.length > 0 &&
-      card(
-        "Restores",
-        null,
-        table({ label: "Restores", columns: RESTORE_COLUMNS, rows: restores, key: (r) => r.name }),
-      ),
-    windows.length > 0 && context.overview.summary.engine === "postgresql" && undoCard(context.cluster),
+    overview?.assessment && assessmentView(overview.assessment, concernsRecovery),
+    data?.isDeleted && notice("warning", "This cluster was deleted.", "Its backups can be restored to a new cluster."),
+    onlyLocalNotice(data),
+    withData(recovery, "the restorable range", () => [
+      figures(data, backups, context),
+      restorableRange(data, backups, context),
+      data.restores.length > 0 && restoreList(data, context),
+      isLocal && backups.some(isRestorable) && restoreCard(data),
+    ]),
+    withData(list, "backups", () => backupList(list.data, context)),
+    data && overview && (data.newestBackupAt || data.drills.length > 0) && drillList(data, context),
+    !isLocal && data?.windows.length > 0 && overview?.summary.engine === "postgresql" && undoCard(cluster),
   ];
+}
+
+function drillList({ drills, isDrilling, schedules }, context) {
+  const aside = isDrilling ? badge("info", "Running") : actionButton(drill, { ...context, schedules });
+  const columns = DRILL_COLUMNS.filter(({ field }) => !field || drills.some((d) => d[field] != null));
+  const list = drills.length
+    ? table({ label: "Drills", columns, rows: drills, key: (d) => d.schedule + d.completed })
+    : h("p.card-body.muted", "A drill proves that the newest data can be restored, and measures how long that takes.");
+  return card("Restore drills", aside, list);
+}
+
+function restoreList({ restores, copies }, { cluster, params, session }) {
+  const copyOf = (r) => copies.find((copy) => copy.restore === r.name);
+  const isOpen = (r) => r.name === params.open;
+  const source = (r) => {
+    if (r.recoveryTime) return `The state of ${format.dateTime(r.recoveryTime)}`;
+    return backupName({ name: r.backup, backupId: r.backupId }, session) ?? "The newest data";
+  };
+  const target = (r) => {
+    if (!copyOf(r)) return `${r.cluster}${r.inPlace ? " (in place)" : ""}`;
+    return h(
+      "a",
+      { href: linkWith({ open: isOpen(r) ? null : r.name }), "aria-expanded": String(isOpen(r)) },
+      r.cluster,
+    );
+  };
+  const columns = [
+    { title: "Restored", class: "wide", cell: (r) => [source(r), h("div.muted", r.message)] },
+    { title: "State", cell: stateCell },
+    { title: "Target", class: "nowrap", cell: target },
+    { title: "Duration", class: "numeric", cell: duration },
+    { title: "Created", class: "numeric", cell: (r) => time(r.created) },
+  ];
+  const detail = (r) => isOpen(r) && copyOf(r) && copyDetails(cluster, copyOf(r));
+  return card("Restores", null, table({ label: "Restores", columns, rows: restores, key: (r) => r.name, detail }));
 }
 
 function undoCard(cluster) {
@@ -63,13 +92,8 @@ function undoCard(cluster) {
   return card("Undo a mistake", null, h("div.card-body.stack", h("p.prose", text), command));
 }
 
-function restoreCard({ restoreCommand }, backups) {
-  if (!restoreCommand || !backups.some(isRestorable)) return null;
-  const steps = [
-    "Stop the application, and run this in the folder where this server was started",
-    restoreCommand.endsWith(" URL") && ", with the database's URL in place of `URL`",
-    ". It asks first, restores the newest backup, and keeps the replaced data. For an older one, add `--backup NAME`.",
-  ];
+function restoreCard({ restoreCommand }) {
+  const steps = `${localSteps(restoreCommand)} It restores the newest data. For an earlier state, use Restore.`;
   const command = codeBlock("restore command", restoreCommand);
   return card("How to restore", null, h("div.card-body.stack", h("p.prose", steps), command));
 }
@@ -94,60 +118,68 @@ function nextBackup({ schedules }) {
   };
 }
 
-// Without a schedule in this process, the next backup is unknown: cron or `matriarch serve` may take it.
-function localFigures(recovery, backups) {
-  const newest = backups.find(isRestorable);
-  const oldest = recovery.oldestBackupAt;
-  return stats([
-    lastBackup(recovery),
-    newest?.rows != null && { label: "Rows", value: format.number(newest.rows), detail: "in the last backup" },
-    oldest && { label: "Oldest backup", value: time(oldest), detail: format.dateTime(oldest) },
-    recovery.schedules.length > 0 && nextBackup(recovery),
-  ]);
-}
-
-function clusterFigures(recovery) {
-  const { drills, windows } = recovery;
-  const [drill] = drills;
+// Without a schedule in `matriarch serve`, the next backup is unknown: cron or another process may take it.
+function figures(recovery, backups, { overview, session }) {
+  const { drills, windows, schedules, isDeleted } = recovery;
+  const isLocal = session.mode === "local";
+  const rows = backups.find((b) => isRestorable(b) && b.rows != null)?.rows;
   const covered = windows.reduce((sum, { start, end }) => sum + (new Date(end) - new Date(start)) / 1000, 0);
+  const provedAt = overview?.assessment?.restoreProvedAt;
+  const lastDrill = drills[0] ?? (provedAt && { result: "Passed", completed: provedAt });
   return stats([
     lastBackup(recovery),
-    nextBackup(recovery),
-    {
+    isLocal && rows != null && { label: "Rows", value: format.number(rows), detail: "in the last logical backup" },
+    overview?.assessment && (!isLocal || schedules.length > 0) && nextBackup(recovery),
+    !isDeleted && {
       label: "Point-in-time recovery",
       value: windows.length ? format.seconds(covered) : "Not available",
-      detail: windows.length ? ["latest point ", time(windows.at(-1).end)] : "only backups can be restored",
+      detail: windows.length ? ["latest point ", time(windows.at(-1).end)] : "no stored changes can be restored",
     },
-    {
+    lastDrill && {
       label: "Last drill",
-      value: drill?.result ?? "None recorded",
-      detail: drill ? time(drill.completed) : "only drills in Kubernetes are recorded",
-      tone: drill && (drill.result === "Passed" ? "good" : "critical"),
+      value: lastDrill.result,
+      detail: time(lastDrill.completed),
+      tone: lastDrill.result === "Passed" ? "good" : "critical",
     },
   ]);
 }
 
-function restorableRange({ windows }, backups) {
-  const times = backups
-    .filter(isRestorable)
-    .map(({ completed }) => completed)
-    .filter(Boolean);
-  if (!windows.length && !times.length) return null;
-  const ranges = windows.map(({ start, end }) => `${format.dateTime(start)} to ${format.dateTime(end)}`);
-  return card("Restorable range", h("span.muted", ranges.join("; ")), h("div.card-body", timeline(windows, times)));
+function restorableRange({ windows, isDeleted }, backups, context) {
+  const dots = backups
+    .filter((b) => isRestorable(b) && b.completed)
+    .map((b) => ({ time: b.completed, label: backupName(b, context.session) }));
+  if (!windows.length && !dots.length) return null;
+  const migrations = isDeleted ? [] : (api.migrations(context.cluster, 30_000).data?.migrations ?? []);
+  const deploys = migrations
+    .flatMap(({ history }) => history)
+    .filter(({ deployed }) => deployed)
+    .map(({ name, deployed }) => ({ time: deployed, label: `Deploy of ${name}` }));
+  const onPick = (time) => openDialog(restore, { ...context, time });
+  const pickLatest = () => onPick(Date.parse(windows.at(-1).end));
+  const period = ({ start, end }) => `${format.dateTime(start)} to ${format.dateTime(end)}`;
+  return card(
+    "Restorable range",
+    windows.length > 0 && h("button.button", { onclick: pickLatest, "aria-haspopup": "dialog" }, "Pick a time"),
+    h(
+      "div.card-body",
+      timeline({ windows, backups: dots, deploys, onPick }),
+      windows.map((window) => h("p.muted", `Restorable: ${period(window)}`)),
+      gapsBetween(windows).map((gap) => h("p", badge("critical", "Gap"), ` ${period(gap)}`)),
+    ),
+  );
 }
 
 function backupList({ backups, total }, context) {
   if (!backups.length)
     return card("Backups", null, emptyState("backups", "No backups yet", "Take the first one with Back up."));
   const restoreButton = (b) =>
-    isRestorable(b) && actionButton(restoreToCopy, { ...context, backup: b }, `Restore ${b.name} to a copy`);
+    isRestorable(b) && actionButton(restore, { ...context, backup: b }, `Restore ${backupName(b, context.session)}`);
   const columns = [
     {
       title: "Backup",
       class: "wide",
       cell: (b) => [
-        b.name,
+        backupName(b, context.session),
         b.beforeDeploy && h("div", "Before the deploy of ", h("code", b.beforeDeploy)),
         h("div.muted", b.state === "Complete" ? traits(b) : b.message),
       ],

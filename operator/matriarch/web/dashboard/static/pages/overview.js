@@ -1,7 +1,7 @@
 // One cluster at a glance: its problems, key figures, topology, worst findings and charts.
 
 import * as api from "../api.js";
-import { assessmentSummary, problemList } from "../components/assessment.js";
+import { assessmentView } from "../components/assessment.js";
 import { badge, card, describeHealth, notice, stats, table, time } from "../components/basics.js";
 import { findingSummary, noFindings } from "../components/finding.js";
 import { icon } from "../components/icons.js";
@@ -43,7 +43,8 @@ export function overviewPage({ cluster, overview, params, session }) {
     h(
       "div.overview-columns",
       !isSingle &&
-        card("Topology", h("span.muted", MODES[replication.mode], failover), topology(summary, replication, names)),
+        !replication.topology &&
+        card("Topology", h("span.muted", describeMode(replication), failover), topology(summary, replication, names)),
       worstFindings(cluster),
     ),
     metricsSection(history, params, names),
@@ -51,16 +52,21 @@ export function overviewPage({ cluster, overview, params, session }) {
   ];
 }
 
+// Without enough replicas for a quorum, the mode is `alone` too.
+function describeMode({ mode, nodes }) {
+  return mode === "alone" && nodes.length > 1 ? "The primary acknowledges commits alone" : MODES[mode];
+}
+
 function problems({ assessment, summary, conditions }) {
+  if (!assessment) return null; // the server is lost
   const [tone, label] = describeHealth(summary);
   const isExplained = assessment.problems.length > 0 && summary.phase !== "Hibernated";
   const message = summary.message.startsWith(label) ? [summary.message] : [`${label}.`, summary.message];
   const imported = conditions.find(({ type, problem }) => type === "ImportHealthy" && !problem);
   const release = conditions.find(({ type }) => type === "Migrating");
   return [
-    assessmentSummary(assessment),
     tone !== "good" && !isExplained && notice(tone, ...message),
-    problemList(assessment),
+    assessmentView(assessment),
     imported && notice("info", "Import.", imported.message),
     release && notice("info", "Release.", release.message),
   ];

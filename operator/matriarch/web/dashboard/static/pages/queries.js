@@ -9,7 +9,7 @@ import { notesCard } from "../components/skipped.js";
 import { emptyState, withData } from "../components/states.js";
 import { h } from "../core/dom.js";
 import * as format from "../core/format.js";
-import { clusterLink, linkWith } from "../core/router.js";
+import { linkWith } from "../core/router.js";
 
 const ORDERS = new Map([
   ["totalMs", "Total time"],
@@ -21,11 +21,7 @@ const ORDERS = new Map([
 const showsDdl = (params) => params.ddl === "shown";
 const summary = (q) => q.summary ?? q.query?.slice(0, 160);
 
-export function queriesPage({ cluster, params, overview }) {
-  if (overview.summary.engine === "sqlite") {
-    const link = h("a", { href: clusterLink(cluster, "findings") }, "See the findings about the schema");
-    return h("div.card", emptyState("queries", "SQLite keeps no statement statistics", link));
-  }
+export function queriesPage({ cluster, params }) {
   const report = api.insights(cluster, 60_000);
   const findings = report.data?.findings ?? [];
   const range = selectedRangeName(params);
