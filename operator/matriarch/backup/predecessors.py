@@ -19,6 +19,7 @@ import msgspec
 
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
 from matriarch.backup.postgresql.wal_archive.listing import ArchivedFile, read_listing
+from matriarch.backup.postgresql.wal_archive.names import parse_slice
 from matriarch.backup.postgresql.wal_archive.restorable import base_of, end_of, read_archive
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
@@ -193,12 +194,13 @@ def _cluster_uids(index: ManifestIndex, keys: list[str]) -> set[str | None]:
 
 
 def _last_segment(store: Store, recent: list[Manifest]) -> ArchivedFile | None:
+    """Return the newest segment or slice."""
     for manifest in recent:
         end = end_of(manifest.body)
         # An idle cluster has not archived the segment in which the backup ended.
-        if segment := read_listing(store, WalPosition(end.timeline, end.lsn - SEGMENT_SIZE)).last_segment:
+        if segment := read_listing(store, WalPosition(end.timeline, end.lsn - SEGMENT_SIZE)).last_wal:
             return segment
-    return read_listing(store).last_segment
+    return read_listing(store).last_wal
 
 
 def _newest_backups(contents: _Contents) -> Iterator[StoredBackup]:
@@ -284,8 +286,13 @@ def _latest_backup(job: Job, contents: _Contents, good: list[Manifest]) -> Manif
     logical = next((manifest for manifest in good if manifest.body.kind == "logical"), None)
     if physical is None or physical.body.physical is None or logical is None:
         return physical or logical
-    segment = contents.folder.position.wal
-    archive_end = segment_start(segment) + SEGMENT_SIZE if segment else 0
+    last_wal = contents.folder.position.wal
+    if (name := parse_slice(last_wal)) is not None:
+        if parse_timestamp(logical.body.started) <= name.part.until:
+            return physical
+        archive_end = name.part.end
+    else:
+        archive_end = segment_start(last_wal) + SEGMENT_SIZE if last_wal else 0
     wal_end = max(parse_lsn(physical.body.physical.stop_lsn), archive_end)
     end = _data_end(logical)
     if end.lsn <= wal_end:

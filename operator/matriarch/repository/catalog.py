@@ -41,6 +41,7 @@ RECORDS = (
     "idle/",
     "keys/",
     "manifests/",
+    "open/",
     "restore-points/",
     "running/",
     "tended/",

@@ -13,7 +13,7 @@ from matriarch.repository.stores.base import Entry, Store
 _SEGMENT = re.compile(r"wal/[0-9A-F]{8}/([0-9A-F]{24})\.zst(\.enc)?")
 _BULK = re.compile(
     r"""(?:^|/)(
-        wal/[0-9A-F]{8}/[0-9A-F]{24}\.
+        (?:wal|open)/[0-9A-F]{8}/[0-9A-F]{24}\.
       | (?:manifests|tombstones)/\d{10}-
       | physical/[a-z0-9]+/(?!owner\.json)[^/]+$
       | logical/backup-\d{4}-\d\d-\d\dT

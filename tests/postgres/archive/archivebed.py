@@ -16,9 +16,9 @@ from typing import Any
 
 from matriarch.agent.postgres.status import _CANARY
 from matriarch.backup.postgresql.wal_archive.config import ENVIRONMENT, ArchiveConfig
+from matriarch.backup.postgresql.wal_archive.flushed_wal import find_new_wal
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
 from matriarch.backup.postgresql.wal_archive.names import parse
-from matriarch.backup.postgresql.wal_archive.segment import idle_until
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.decide.restore.recovery_window import IdleRecord
@@ -195,8 +195,10 @@ def start_recovery(folder: Path, archiver: Archiver, *settings: str) -> Postgres
 def inspect_open_segment(server: Postgres) -> IdleRecord | None:
     """Write a canary. Return the idle record for the open segment, or None if the segment has other activity."""
     ((name, size),) = server.sql(_CANARY, "SELECT * FROM pg_walfile_name_offset(pg_current_wal_flush_lsn())")
-    until = idle_until(parse(name), WalDirectory(server.folder / "data").read_beginning(parse(name), size))
-    return until and IdleRecord(name, until)
+    segment = parse(name)
+    flushed = WalDirectory(server.folder / "data").read_part(segment, segment.start, segment.start + size)
+    new = find_new_wal(segment.start, flushed)
+    return None if new.has_writes else IdleRecord(name, new.last_commit)
 
 
 def archived_wal_files(server: Postgres) -> set[str]:

@@ -128,6 +128,14 @@ class ArchiverProcess:
         status = self._instance.postgres.status
         return status.position if status is not None and self._instance.server_role in ("primary", "standby") else None
 
+    def _replicated(self) -> int | None:
+        """Return the LSN that the most advanced standby has, if this is a primary whose commits wait for standbys."""
+        instance = self._instance
+        status = instance.postgres.status
+        if instance.server_role != "primary" or status is None or not status.standby_names:
+            return None
+        return max((position.lsn for position in instance.primary.standby_wal.values()), default=None)
+
     async def close(self) -> None:
         """When the Pod terminates, wait briefly for the stopped server's last segments, then stop the archiver."""
         with contextlib.suppress(OSError, ValueError, TimeoutError):
@@ -183,6 +191,8 @@ class ArchiverProcess:
         command = f"status {'leads' if self._instance.is_holder else 'follows'}"
         if (flushed := self._flushed()) is not None:
             command += f" {flushed.timeline} {flushed.lsn}"
+            if (replicated := self._replicated()) is not None:
+                command += f" {replicated}"
         status = json.loads(await send_command(self._socket, command))
         if not isinstance(status, dict):
             raise TypeError("the archiver's status is not a JSON object")

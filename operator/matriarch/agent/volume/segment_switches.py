@@ -1,7 +1,8 @@
-"""Close the primary's WAL segment in time for each write to be archived within a minute.
+"""Close the primary's WAL segment if the archiver cannot otherwise store each write within a minute.
 
-`archive_timeout` cannot do this cheaply, because it takes the canary's commits for writes. A segment is closed unless
-the archiver reports that the archive was recently complete, so a failure there causes more switches, never fewer.
+The archiver usually stores slices of the open segment. It needs a whole segment first, after a start or promotion. A
+segment is closed unless it reports that the archive was recently complete, so a failure causes more switches, never
+fewer.
 """
 
 from __future__ import annotations

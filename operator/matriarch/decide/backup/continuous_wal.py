@@ -15,7 +15,7 @@ from matriarch.postgres.lsn import SEGMENT_SIZE, skip_page_header
 MAX_BASE_AGE = timedelta(days=7)
 MIN_BASE_AGE = timedelta(days=1)
 MAX_REPLAYED_SEGMENTS = 2000
-"""A server with a commit in every interval closes about this many in a day, and a recovery fetches each of them."""
+"""A recovery fetches and replays each of them."""
 _ALWAYS_RETAINED = 4 * SEGMENT_SIZE  # With its default min_wal_size, a server has that many files in any case.
 MAX_BASES_PER_HOUR = 3
 """A store that is too slow causes one gap after another, and base backups would slow it down further."""

@@ -22,10 +22,12 @@ from matriarch.decide.restore.recovery_window import (
     leads,
     newest_timeline,
     reach,
+    slices_after,
     timeline_at,
     timeline_starts,
 )
 from matriarch.decide.restore.segment_ranges import SegmentRanges
+from matriarch.decide.restore.slices import OpenSegment
 from matriarch.decide.restore.wal_gaps import SETTLED_AFTER
 from matriarch.decide.verdict import Verdict
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
@@ -125,7 +127,8 @@ class Route:
 
     `end` is the LSN after the last byte that is available without a gap, and `until` is when that byte was stored.
     `lacks` names the segment that is missing at `end`, if the archive shows any later WAL, or that `is_damaged`.
-    If the source was idle after `end`, `idle` is set and `until` includes that period.
+    `idle` is set if the source stated a time up to which it had no writes after `end`, and `until` includes that time.
+    `open_segment` is set if the route ends with slices.
     """
 
     timeline: int
@@ -134,6 +137,7 @@ class Route:
     lacks: str = ""
     is_damaged: bool = False
     idle: IdleRecord | None = None
+    open_segment: OpenSegment | None = None
 
     @property
     def gap_note(self) -> str:
@@ -157,9 +161,9 @@ class Route:
     def has_wal_after(self, lsn: int) -> bool:
         """Return whether a full replay that ended at `lsn` left out some WAL.
 
-        The last segment is ignored, because a segment switch can occur anywhere in it.
+        A last segment that is whole is ignored, because a segment switch can occur anywhere in it.
         """
-        return lsn < self.end - SEGMENT_SIZE
+        return lsn < (self.end if self.open_segment else self.end - SEGMENT_SIZE)
 
 
 def route(
@@ -177,18 +181,23 @@ def route(
     segments = archive.stored
     if lost is not None:  # it may be the right timeline, so follow no WAL past its possible start
         segments = segments.select(span.part(0, lost[1]) for span in segments.ranges)
+        segments.slices = [each for each in segments.slices if each.number < lost[1]]
     far = reach(base, timeline, line, segments)
     number = far.last // SEGMENT_SIZE
     begins = timeline_starts(base, line)
     behind = list(segments.along(begins, number))
-    is_idle_later = lost is None and _is_idle_after(archive.idle, timeline, number)
+    sliced = far.open_segment
+    has_later_slices = bool(slices_after(segments.slices, begins, number)) or (sliced is not None and sliced.is_broken)
+    was_stored = lost is None and (has_later_slices or _is_idle_after(archive.idle, timeline, number))
     forks_later = lost is None and number < begins[-1][1]
-    lacks = segment_name(timeline_at(begins, number), far.last) if behind or is_idle_later or forks_later else ""
+    lacks = segment_name(timeline_at(begins, number), far.last) if behind or was_stored or forks_later else ""
     is_damaged = (timeline_at(begins, number), number) in segments.damaged
     result = Route(timeline=timeline, end=far.last, until=far.last_time, lacks=lacks, is_damaged=is_damaged)
-    if archive.idle is not None and lost is None and (idle := archive.idle.ending_at(timeline, far.last)):
+    if sliced is not None and sliced.slices and sliced.end > base.stop:
+        result = replace(result, open_segment=sliced)
+    if idle := far.idle_record(archive.idle if lost is None else None):
         result = replace(result, until=max(result.until, idle.until), idle=idle)
-    torn = torn and not is_idle_later and not is_damaged  # An idle record is written when no upload is pending.
+    torn = torn and not was_stored and not is_damaged  # Idle records and slices wait until no upload is pending.
     if torn and behind and (last_upload := archive.last_upload) is not None:
         torn = min(map(segments.earliest_upload, behind)) >= last_upload - SETTLED_AFTER
     if written is not None and target.kind == "time" and result.holds(written, archive):

@@ -27,7 +27,7 @@ SHORT_LIVED = timedelta(hours=1)
 
 
 class Position(Record, kw_only=True):
-    """The keys of a folder's last manifest and last WAL segment. Unlike times, they survive a copy of the bucket."""
+    """The keys of a folder's last manifest and last segment or slice. Unlike times, they survive a copy."""
 
     manifest: str = ""
     wal: str = ""

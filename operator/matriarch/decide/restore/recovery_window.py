@@ -13,6 +13,7 @@ from datetime import datetime, timedelta
 from types import MappingProxyType
 
 from matriarch.decide.restore.segment_ranges import NO_END, SegmentRanges
+from matriarch.decide.restore.slices import OpenSegment, Slice, join_slices
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, history_file
 
@@ -32,7 +33,7 @@ class BaseBackup:
 
 @dataclass(frozen=True, slots=True)
 class IdleRecord:
-    """The primary's statement that its open `segment`, which is not archived, had no writes up to `until`."""
+    """The primary's statement that its open `segment` had no writes up to `until`, apart from those in slices."""
 
     segment: str
     until: datetime
@@ -67,9 +68,21 @@ class RecoveryRange:
     gap_start: str | None = None
     """The name of the first segment in that gap."""
     last_segment: tuple[int, int] | None = None
-    """The timeline and number of the segment that ends at `last`."""
+    """The timeline and number of the last whole segment."""
     is_blocked: bool = False
     """That segment has a record that cannot be replayed, so the range ends inside it."""
+    open_segment: OpenSegment | None = None
+    """The slices of the segment after it."""
+
+    def idle_record(self, stored: IdleRecord | None) -> IdleRecord | None:
+        """Return the latest statement that the range has every commit, from the stored record or from its slices."""
+        if self.is_blocked:
+            return None
+        record = stored.ending_at(self.timeline, self.last) if stored else None
+        until = self.open_segment.until if self.open_segment else None
+        if until is None or (record is not None and record.until >= until):
+            return record
+        return IdleRecord(segment_name(self.timeline, self.last), until)
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,23 +213,36 @@ def reach(
         last_time = max(last_time, usable.latest_upload(segments))
         last_segment = (segments.timeline, number - 1)
     is_blocked = last_segment in listed.unreplayable
+    # After a promotion, the earlier timeline's slices serve until the new one has stored its first segment.
+    sliced = join_slices(() if is_blocked else usable.slices, timeline_at(begins, max(number - 1, 0)), number, line_of)
+    later_slices = slices_after(usable.slices, begins, number)
+    if later_slices and number >= gap_end:
+        gap_end = min(each.number for each in later_slices)
     gap = ""
     if is_blocked:
         gap = f"{_name(begins, number - 1)} has a record that cannot be replayed."
     elif number < gap_end:
         gap = _describe_gap(number, gap_end, begins, listed)
+    elif sliced.is_broken:
+        gap = f"a slice of {_name(begins, number)} is missing or damaged."
     return RecoveryRange(
         backup=base.id,
         timeline=timeline,
         first=base.stop,
-        last=max(base.stop, number * SEGMENT_SIZE),
+        last=max(base.stop, sliced.end),
         first_time=base.finished,
-        last_time=last_time,
+        last_time=max(last_time, sliced.until or last_time),
+        open_segment=sliced if sliced.slices or sliced.is_broken else None,
         last_segment=last_segment,
         is_blocked=is_blocked,
         gap=gap,
         gap_start=_name(begins, number) if gap else None,
     )
+
+
+def slices_after(slices: Iterable[Slice], begins: Sequence[tuple[int, int]], number: int) -> list[Slice]:
+    """Return the slices of later segments on this history. They show that the archive once had segment `number`."""
+    return [each for each in slices if each.number > number and each.timeline == timeline_at(begins, each.number)]
 
 
 def newest_timeline(base: BaseBackup, histories: Mapping[int, tuple[Switch, ...]]) -> tuple[int, tuple[Switch, ...]]:

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+
+from matriarch.decide.restore.slices import Slice
 
 NO_END = 1 << 64
 _BLOCK = 256  # segments whose latest upload is remembered together
@@ -40,12 +42,14 @@ class SegmentRanges(Mapping[tuple[int, int], datetime]):
     """Maps (timeline, segment number) to the time when the store received the segment. `ranges` is sorted.
 
     The segments that are known to be `damaged`, or to have an `unreplayable` record, are in `ranges` too.
+    `slices` belong to segments that are not.
     """
 
     def __init__(self) -> None:
         self.ranges: list[SegmentRange] = []
         self.damaged: set[tuple[int, int]] = set()
         self.unreplayable: set[tuple[int, int]] = set()
+        self.slices: list[Slice] = []
         self._times = array("d")
         self._block_latest: list[float] = []
         self._latest: dict[tuple[int, int], datetime] = {}
@@ -127,6 +131,12 @@ class SegmentRanges(Mapping[tuple[int, int], datetime]):
                 index = bisect_right(ranges, (timeline, number), key=_end_of)
                 ranges[index : index + 1] = [ranges[index].part(0, number), ranges[index].part(number + 1, NO_END)]
         return self.select(ranges)
+
+    def without_slices(self, useless: Container[Slice]) -> SegmentRanges:
+        """Return a read-only view in which these slices count as damaged."""
+        view = copy(self)
+        view.slices = [replace(each, is_damaged=True) if each in useless else each for each in self.slices]
+        return view
 
     def earliest_upload(self, segments: SegmentRange) -> datetime:
         end = segments.position + segments.end - segments.first

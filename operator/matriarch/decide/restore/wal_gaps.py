@@ -15,7 +15,14 @@ from types import MappingProxyType
 
 from matriarch.decide.condition_types import ConditionType
 from matriarch.decide.conditions import Condition
-from matriarch.decide.restore.recovery_window import BaseBackup, leads, reach, timeline_at, timeline_starts
+from matriarch.decide.restore.recovery_window import (
+    BaseBackup,
+    leads,
+    reach,
+    slices_after,
+    timeline_at,
+    timeline_starts,
+)
 from matriarch.decide.restore.segment_ranges import SegmentRanges
 from matriarch.postgres.lsn import SEGMENT_SIZE
 from matriarch.postgres.timeline import Switch, history_file
@@ -85,8 +92,10 @@ def find_gaps(
         first = base_range.last // SEGMENT_SIZE  # the first missing segment
         following = bisect_right(ranges, base_range.last, key=lambda span: span.first)
         until = ranges[following].first_time if following < len(ranges) else None
-        missing = (timeline_at(timeline_starts(base, history), first), first)
-        is_known = base_range.is_blocked or missing in stored.damaged
+        begins = timeline_starts(base, history)
+        missing = (timeline_at(begins, first), first)
+        was_stored = any(now - each.until >= OVERDUE_AFTER for each in slices_after(stored.slices, begins, first))
+        is_known = base_range.is_blocked or missing in stored.damaged or was_stored
         if not is_known and missing > (settled if until is None else overdue):  # it may be in flight
             continue
         if until is None or first >= first_archived:  # WAL from before archiving began is not a gap

@@ -90,7 +90,7 @@ class LocalDirectory:
             with _translate_errors(self._base):
                 make_folder(self._base, 0o700)
                 make_folder(self._base / "tombstones", 0o700)
-        is_new_wal = folder == "wal" and if_absent
+        is_new_wal = folder in ("wal", "open") and if_absent
         try:
             self._write(key, data, replace=not if_absent, keeps_reserve=is_new_wal)
         except Unavailable as error:

@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-LOCKED = frozenset(("owner.json", "logical", "physical", "manifests", "keys", "tombstones", "wal", "pages"))
+LOCKED = frozenset(("owner.json", "logical", "physical", "manifests", "keys", "tombstones", "wal", "open", "pages"))
 """Top-level names whose objects are written once and get Object Lock. Markers must stay writable."""
 IN_FLIGHT = 2  # parts being sent while the next one fills
 READ_TIMEOUT = 60.0  # seconds without response data before a request counts as lost

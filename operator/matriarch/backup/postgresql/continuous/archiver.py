@@ -20,6 +20,7 @@ from matriarch.backup.postgresql.continuous.base_backups import take_base_backup
 from matriarch.backup.postgresql.continuous.copier import Segment, SegmentCopier, copy_open_commits
 from matriarch.backup.postgresql.continuous.folder import ArchiveFolder
 from matriarch.backup.postgresql.continuous.live_wal import LiveWal, open_live_wal
+from matriarch.backup.postgresql.continuous.slicer import Slicer
 from matriarch.backup.postgresql.wal_archive.fault_records import note_gap
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.common.backoff import backoff
@@ -43,10 +44,13 @@ from matriarch.repository.spec import StoreSpec
 from matriarch.repository.stores.factory import open_store
 from matriarch.sql.server import Server
 
-MIN_INTERVAL = 45.0  # seconds between switches; each costs the server a whole segment
+MIN_INTERVAL = 45.0  # seconds between idle records, and between switches, each of which costs the server a segment
+SLICES_PER_INTERVAL = 3
+MAX_OPEN_SECONDS = 1200.0  # A segment with slices is then closed, which bounds their number.
 POLL_SECONDS = 1.0
 INSPECTION_SECONDS = 60.0
 RETENTION_SECONDS = 6 * 3600.0
+_SLICE_PATIENCE = 10.0  # seconds by which a slice may be late
 _MAX_RETRY_SECONDS = 10.0
 _REFUSED_RETRY_SECONDS = 30.0
 _MAX_BASE_RETRY_SECONDS = 3600.0
@@ -234,6 +238,8 @@ class _Connection:
         self._stop = stop
         self._first_closed = coverage.latest.closed
         self._copier: SegmentCopier | None = None  # until the archive's end is known
+        self._slicer: Slicer | None = None
+        self._sliced_at = float("-inf")
         self._sampled = asyncio.Event()
         self._tablespace_before: int | None = None  # an LSN before which a tablespace that still exists was created
         self._bases: list[BaseBackup] = []
@@ -309,7 +315,26 @@ class _Connection:
             return False
         if time.monotonic() - self._progress.switched_at < self._request.interval:
             return False
+        return self._has_open_commits(copier) and not self._do_slices_suffice(copier)
+
+    def _has_open_commits(self, copier: SegmentCopier) -> bool:
         return self._coverage.has_open_commits(copier.archived) or not copier.ends_between_records
+
+    def _do_slices_suffice(self, copier: SegmentCopier) -> bool:
+        """Whatever keeps them from advancing the recovery point, a switch is the remedy."""
+        slicer = self._slicer_of(copier)
+        point = self._progress.recovery_point
+        if slicer.needs_switch or point is None:
+            return False
+        began_at = slicer.writer.began_at
+        if began_at is not None and time.monotonic() - began_at >= MAX_OPEN_SECONDS:
+            return False
+        return (self._coverage.latest.time - point).total_seconds() < self._request.interval + _SLICE_PATIENCE
+
+    def _slicer_of(self, copier: SegmentCopier) -> Slicer:
+        if self._slicer is None or self._slicer.writer.segment.start != copier.archived:
+            self._slicer = Slicer(self._live, self._folder, copier.archived, copier.last_page)
+        return self._slicer
 
     async def _upload(self) -> None:
         failures = 0
@@ -351,10 +376,27 @@ class _Connection:
             self._skip_gap(copier, error)
         self._follow_tablespaces(copier)
         if self._is_record_due(copier):
-            until = await copier.record()
+            self._advance_to(await copier.record())
             self._recorded = (copier.archived, time.monotonic())
-            if self._has_base:  # An inspection may have found a loss meanwhile.
-                self._progress.recovery_point = until or self._progress.recovery_point
+        if self._is_slice_due(copier):
+            started = time.monotonic()
+            self._advance_to(await self._slicer_of(copier).copy(self._coverage.latest))
+            self._sliced_at = started
+
+    def _advance_to(self, until: datetime | None) -> None:
+        if until is not None and self._has_base:  # An inspection may have found a loss meanwhile.
+            self._progress.recovery_point = max(until, self._progress.recovery_point or until)
+
+    def _is_slice_due(self, copier: SegmentCopier) -> bool:
+        is_open = copier.archived == self._coverage.latest.closed
+        if not self._has_base or not is_open or not self._has_open_commits(copier):
+            return False
+        slicer = self._slicer_of(copier)
+        interval = self._request.interval
+        if slicer.snapshot != self._coverage.latest.snapshot:
+            interval /= SLICES_PER_INTERVAL
+        waited = time.monotonic() - max(self._sliced_at, self._progress.switched_at)
+        return not slicer.needs_switch and waited >= interval
 
     def _require_no_earlier_tablespace(self, copier: SegmentCopier) -> None:
         """Release 0.7 archived past CREATE TABLESPACE. No base backup can have followed while the tablespace exists."""
@@ -376,7 +418,10 @@ class _Connection:
         if self._recorded is None:
             return True
         position, recorded_at = self._recorded
-        return position != copier.archived or time.monotonic() - recorded_at >= self._request.interval
+        if position != copier.archived:
+            return True
+        has_slices = self._slicer_of(copier).writer.began_at is not None
+        return not has_slices and time.monotonic() - recorded_at >= self._request.interval
 
     async def _resume(self) -> SegmentCopier:
         """Find where the archive ends, and continue there. Raises Refused (SplitBrain)."""

@@ -18,7 +18,8 @@ from matriarch.backup.postgresql.continuous.window import CaughtUp
 from matriarch.backup.postgresql.wal_archive import segment
 from matriarch.backup.postgresql.wal_archive.fault_records import record_fault, shows_damage
 from matriarch.backup.postgresql.wal_archive.listing import SegmentFault
-from matriarch.backup.postgresql.wal_archive.names import WalName, history_name
+from matriarch.backup.postgresql.wal_archive.names import WalName, following, history_name
+from matriarch.backup.postgresql.wal_archive.open_segment import find_open_segment, read_open_segment
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.backup.postgresql.wal_archive.stored_segment import previous_page
 from matriarch.backup.postgresql.wal_archive.unreplayable import Unreplayable, find_unreplayable
@@ -52,7 +53,7 @@ class SegmentCopier:
         self.archived = self.connected_from = coverage.latest.closed
         self.unsent: Segment | None = None
         self.blocked_by: Unreplayable | None = None  # in the last stored segment
-        self._last_page = b""  # of that segment
+        self.last_page = b""  # of that segment
         self._has_history_of = 1  # The archive has this timeline's history file. The first timeline has none.
         self._switched_at = 0  # the end of the last uploaded segment that was closed by a switch
 
@@ -62,8 +63,9 @@ class SegmentCopier:
         self.connected_from = end.connected_from
         stored = await in_thread(lambda: self._read_stored(end.last))
         await _require_same_history(self._live, self._folder, end.last, stored)
+        await _require_same_slices(self._live, self._folder, following(end.last, 1)[0])
         if stored is not None:
-            self._last_page = await in_thread(lambda: previous_page(self._read_stored, end.last, stored))
+            self.last_page = await in_thread(lambda: previous_page(self._read_stored, end.last, stored))
             await self._scan(Segment(end.last, stored))
 
     def _read_stored(self, name: WalName) -> bytes | None:
@@ -85,7 +87,7 @@ class SegmentCopier:
         if lsn > self.archived:
             self.archived = self.connected_from = lsn
             self.unsent = self.blocked_by = None
-            self._last_page = b""
+            self.last_page = b""
 
     def continues(self, bases: Sequence[BaseBackup]) -> bool:
         """Return whether the archive's end can be reached from the first of these, which is the newest."""
@@ -136,14 +138,14 @@ class SegmentCopier:
     async def _scan(self, stored: Segment) -> None:
         """Look for a record that ends the recovery from the newest base backup."""
         start = stored.name.start
-        record = await in_thread(lambda: find_unreplayable(start, stored.data, self._last_page))
+        record = await in_thread(lambda: find_unreplayable(start, stored.data, self.last_page))
         if record is not None:
             bases = await in_thread(lambda: self._folder.bases(self._live.facts))
             if self.continues(bases):
-                self.blocked_by = find_unreplayable(start, stored.data, self._last_page, since=bases[0].stop)
+                self.blocked_by = find_unreplayable(start, stored.data, self.last_page, since=bases[0].stop)
             else:  # A base backup that is being completed may have ended before the record.
                 self.connected_from = max(self.connected_from, record.lsn)
-        self._last_page = stored.data[-PAGE_SIZE:]
+        self.last_page = stored.data[-PAGE_SIZE:]
 
     def require_replayable(self) -> None:
         """Raise Refused (WalNotReplayable) if later WAL would be of no use."""
@@ -182,10 +184,26 @@ async def _require_same_history(live: LiveWal, folder: ArchiveFolder, last: WalN
     if own is not None:
         is_other = own != stored
     else:
-        following = await live.read_beginning(live.name_at(last.end), min(flushed - last.end, _LINK_BYTES))
-        is_other = following is not None and segment.is_other_history(last, stored, following)
+        beginning = await live.read_beginning(live.name_at(last.end), min(flushed - last.end, _LINK_BYTES))
+        is_other = beginning is not None and segment.is_other_history(last, stored, beginning)
     if is_other:
         raise _diverged(folder, f"The server's WAL does not continue {last}")
+
+
+async def _require_same_slices(live: LiveWal, folder: ArchiveFolder, name: WalName) -> None:
+    """Raise Refused (SplitBrain) if the server lacks WAL that is stored in slices, which its own would supersede."""
+    if name.timeline != live.facts.timeline:  # The slices of an earlier timeline stay.
+        return
+    found = await in_thread(lambda: find_open_segment(folder.store, name, live.facts.history))
+    if not found.slices:
+        return
+    try:
+        stored = await in_thread(lambda: read_open_segment(folder.wal, found))
+    except (Refused, Corrupt):  # A replaced key or a damaged slice does not show another history.
+        return
+    is_shorter = (await live.sample()).flushed < found.end
+    if is_shorter or await live.read_beginning(name, len(stored)) not in (None, stored):
+        raise _diverged(folder, f"The server's WAL does not have the slices of {name}")
 
 
 def _diverged(folder: ArchiveFolder, difference: str) -> Refused:

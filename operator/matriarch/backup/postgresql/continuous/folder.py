@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
 
@@ -122,8 +123,14 @@ class ArchiveFolder:
 
     def publish(self, name: WalName, data: bytes) -> None:
         """Raises Refused (SplitBrain) if the folder has other WAL under this name."""
-        try:
+        with self.uploading():
             self.wal.put(name, data)
+
+    @contextlib.contextmanager
+    def uploading(self) -> Iterator[None]:
+        """Note whether the store refuses the block's WAL because it is full."""
+        try:
+            yield
         except Unavailable as error:
             self._is_full = error.reason == Reason.STORE_FULL
             raise

@@ -148,6 +148,10 @@ class LiveWal:
         """Return the first bytes of a file in pg_wal, or None if it does not exist."""
         return await in_thread(lambda: self._read(name, size))
 
+    async def read_part(self, name: WalName, start: int, end: int) -> bytes | None:
+        """Return the WAL between two LSNs of a segment, or None if the server has removed it."""
+        return await in_thread(lambda: self._read(name, end - start, offset=start - name.start))
+
     def _read_segment(self, name: WalName) -> bytes | None:
         data = self._read(name, SEGMENT_SIZE)
         # PostgreSQL renames a segment before it overwrites it, so one that still has its name was read intact.
@@ -159,9 +163,9 @@ class LiveWal:
         used = segment.finished_length(name, data) or SEGMENT_SIZE
         return data[:used].ljust(SEGMENT_SIZE, b"\0")
 
-    def _read(self, name: WalName, size: int) -> bytes | None:
+    def _read(self, name: WalName, size: int, offset: int = 0) -> bytes | None:
         pieces = []
-        for piece in self._files.read(split(f"pg_wal/{name}", 0, size)):
+        for piece in self._files.read(split(f"pg_wal/{name}", offset, size)):
             if piece is None:
                 return None
             pieces.append(piece)

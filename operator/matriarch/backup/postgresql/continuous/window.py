@@ -15,7 +15,7 @@ from matriarch.backup.postgresql.wal_archive.fault_records import has_gap_notice
 from matriarch.backup.postgresql.wal_archive.idle_record import find_idle_record
 from matriarch.backup.postgresql.wal_archive.listing import Listing, histories, read_listing
 from matriarch.backup.postgresql.wal_archive.names import WalName
-from matriarch.backup.postgresql.wal_archive.restorable import LastCommits, base_of, end_of, idle_until, restorable
+from matriarch.backup.postgresql.wal_archive.restorable import LastCommits, base_of, end_of, restorable
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.decide.restore.pitr import Target
 from matriarch.decide.restore.recovery_window import IdleRecord, RecoveryRange, newest_timeline, reach
@@ -79,8 +79,8 @@ def stream_end(store: Store, keys: tuple[Kek, ...]) -> StreamEnd | None:
     times = [parse_timestamp(body.started)]
     if record is not None and not connected.is_blocked and _is_reached(record, connected, line):
         times.append(record.until)
-    if (until := idle_until(connected, record)) is not None:
-        times.append(until)
+    if (idle := connected.idle_record(record)) is not None:
+        times.append(idle.until)
     else:
         try:
             commit = LastCommits(store, listing, keys, system).of(replace(connected, gap=fault))

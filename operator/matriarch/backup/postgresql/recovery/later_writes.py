@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
+from matriarch.backup.postgresql.wal_archive.names import SliceName
 from matriarch.backup.postgresql.wal_archive.restorable import end_of
 from matriarch.decide.restore.later_writes import Evidence, is_safety_backup, newest_after
 from matriarch.decide.restore.pitr import Archive, Route
@@ -27,6 +28,10 @@ def find_evidence(store: Store, body: Body) -> list[Evidence]:
     wal = [listing.segment(segment_range.timeline, segment_range.end - 1) for segment_range in listing.segments.ranges]
     wal += [file for file in listing.others if file.name.holds_wal]
     evidence = [Evidence(f"WAL file {f.name}", WalPosition(f.name.timeline, f.name.start + 1), f.modified) for f in wal]
+    for file in listing.others:
+        if isinstance(file.name, SliceName) and (part := file.name.part).end > part.start:
+            position = WalPosition(part.timeline, part.start + 1)
+            evidence.append(Evidence(f"a slice of WAL file {file.name.text[:24]}", position, file.modified))
     return evidence + [_evidence_of_backup(manifest.body) for manifest in ManifestIndex(store).recent()]
 
 

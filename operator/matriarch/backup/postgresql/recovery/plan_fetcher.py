@@ -22,6 +22,7 @@ from matriarch.backup.postgresql.wal_archive.pipe_server import serving_pipes, s
 from matriarch.backup.postgresql.wal_archive.socket_server import serve
 from matriarch.common.cancellation import in_thread
 from matriarch.common.scratch_folder import remove_folder
+from matriarch.decide.restore.slices import OpenSegment
 from matriarch.postgres.lsn import SEGMENT_SIZE, parse_lsn
 
 CLIENT = "/usr/local/bin/matriarch-wal"  # Installed in the postgres image.
@@ -53,6 +54,7 @@ class PlanFetcher(GuardedFetcher):
         self.failures: list[FetchResult] = []
         self._damaged: set[WalName] = set()
         self._backup_end = parse_lsn(plan.opened.body.physical.stop_lsn)
+        self._open_segment = plan.route.open_segment if plan.route else None
         self._source = source
         self._server = place
 
@@ -71,6 +73,10 @@ class PlanFetcher(GuardedFetcher):
         if result.word == "ok" and "." not in text and tracker.bytes_total:
             tracker.count(min(SEGMENT_SIZE, tracker.bytes_total - tracker.bytes_done))  # The total is an estimate.
         return result
+
+    def _find_slices(self, name: WalName) -> OpenSegment | None:
+        planned = self._open_segment
+        return planned if planned is not None and name.start < planned.end < name.end else None
 
     def _is_in_backup(self, name: WalName) -> bool:
         """The backup's copy of its last segment may lack later WAL, so only the earlier ones count."""

@@ -15,6 +15,7 @@ from functools import lru_cache
 
 from matriarch.backup.postgresql.recovery.plan import RecoveryPlan
 from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.open_segment import padded, read_open_segment
 from matriarch.backup.postgresql.wal_archive.records import Record, read_records, transaction_time
 from matriarch.backup.postgresql.wal_archive.restorable import base_of
 from matriarch.backup.postgresql.wal_archive.unreplayable import as_unreplayable
@@ -103,7 +104,9 @@ class _Segments:
         assert plan.archive is not None
         assert plan.route is not None
         base = base_of(plan.opened.body)
-        self._numbers = range(base.stop // SEGMENT_SIZE, plan.route.end // SEGMENT_SIZE)
+        self._open_segment = plan.route.open_segment
+        end = plan.route.end // SEGMENT_SIZE + (self._open_segment is not None)
+        self._numbers = range(base.stop // SEGMENT_SIZE, end)
         self._likely = expected_end(base, plan.archive, plan.route, plan.target) // SEGMENT_SIZE - 1
         self._timelines = route_timelines(base, plan.archive, plan.route)
         self._wal = wal
@@ -140,6 +143,8 @@ class _Segments:
         self._stop.check()
         timeline = timeline_at(self._timelines, number)
         try:
+            if self._open_segment is not None and number == self._numbers[-1]:
+                return padded(read_open_segment(self._wal, self._open_segment))
             return self._wal.get(WalName(segment_name(timeline, number * SEGMENT_SIZE), "segment"))
         except (Corrupt, Refused):  # The replay reports this, if it needs the segment.
             return None

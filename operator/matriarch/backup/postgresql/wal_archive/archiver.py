@@ -16,6 +16,8 @@ PostgreSQL waits for its oldest file, so a file that can never be stored must be
 
 - If a timeline ends exactly at a segment boundary, its next file holds recycled bytes or an unfinished record. A later
   checkpoint marks it as ready. No recovery reads it, so it is skipped.
+- A standby that follows another site's archive marks the open segment as ready whenever it gets new slices. It does so
+  again for the whole segment, so that copy is skipped.
 - A damaged file is quarantined. Any instance with a good copy uploads that, as described above. Otherwise the archive
   has a gap, which `continuity.py` reports, and the controller takes a new base backup.
 """
@@ -29,25 +31,25 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Literal, TypeVar
 
 import msgspec
 
-from matriarch.backup.postgresql.wal_archive import damage, plan
+from matriarch.backup.postgresql.wal_archive import damage, open_archiver, plan
 from matriarch.backup.postgresql.wal_archive.gap_filler import fill_gaps
-from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
 from matriarch.backup.postgresql.wal_archive.names import WalName, following, parse
+from matriarch.backup.postgresql.wal_archive.open_segment import OPEN_MARK
 from matriarch.backup.postgresql.wal_archive.plan import ArchiverState, Backoff, next_files, wanted_histories
 from matriarch.backup.postgresql.wal_archive.point_records import name_of
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason, ArchiverReport
-from matriarch.backup.postgresql.wal_archive.segment import ends_with_shutdown, idle_until, zero_after_record
+from matriarch.backup.postgresql.wal_archive.segment import ends_with_shutdown, zero_after_record
 from matriarch.backup.postgresql.wal_archive.wal_directory import FileId, WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import Corrupt, MatriarchError, Refused, Unavailable
 from matriarch.common.heap import release_free_memory
 from matriarch.common.reasons import Reason
 from matriarch.decide.backup.recoverable import GAP_GRACE
-from matriarch.decide.restore.recovery_window import IdleRecord
 from matriarch.jobs.locate_spec import PointRecord, unpack
 from matriarch.postgres.lsn import format_lsn
 from matriarch.postgres.timeline import WalPosition, history_file
@@ -63,7 +65,7 @@ CLAIM_INTERVAL = 3600.0  # Seconds between checks of the folder's owner and of t
 COMPARE_INTERVAL = 45.0  # Seconds between comparisons of pg_wal with the store; half of the time until a gap counts.
 POLL_INTERVAL = 2.0  # Seconds between polls. A push triggers a poll immediately.
 UNSETTLED_POLL_INTERVAL = 0.2  # The same while files are left alone. No push announces the files that follow them.
-IDLE_AFTER = 36.0  # Seconds between idle records. The agent closes the segment if none is stored within 45 s.
+OPEN_POLL_INTERVAL = 1.0  # Seconds between checks whether a slice is due, which take no I/O.
 RESCAN_AFTER = 0.5  # Seconds for which a listing is reused while working through a backlog.
 
 _FILE_FAULTS = frozenset(
@@ -120,6 +122,9 @@ class Archiver:
         self._patience = patience
         self.leads = leads
         self.flushed: WalPosition | None = None  # None while PostgreSQL is not running.
+        self._replicated: int | None = None
+        self._open_archiver = open_archiver.OpenArchiver(folder)
+        self._unfinished: WalName | None = None  # the segment that this standby last got from slices
         self._followed_until = time.time()
         self._has_followed = leads is False
         self._complete_until: float | None = None
@@ -140,43 +145,44 @@ class Archiver:
 
     async def run(self) -> None:
         """Archive WAL until cancelled."""
-        await asyncio.gather(self._archive_ready_files(), self._fill_gaps(), self._record_idle_periods())
+        await asyncio.gather(self._archive_ready_files(), self._fill_gaps(), self._archive_open_segment())
 
-    async def _record_idle_periods(self) -> None:
-        """Advance `complete_until` while the open segment has no writes. See `idle_record.py`."""
-        checked = 0.0
+    async def _archive_open_segment(self) -> None:
+        """Advance `complete_until` between two segments. See `open_archiver.py`."""
+        checked_at = 0.0
         while True:
-            await asyncio.sleep(POLL_INTERVAL)
+            await asyncio.sleep(OPEN_POLL_INTERVAL)
             since = self._complete_until
             now = time.time()
-            if not self.leads or since is None or now - max(since, checked) < IDLE_AFTER:
+            if not self.leads or since is None or now < open_archiver.next_check(since, checked_at):
                 continue
-            checked = now
+            checked_at = now
+            is_idle_due = now - since >= open_archiver.IDLE_AFTER
             try:
-                until = await self._in_thread(self._store_idle_record)
+                until = await self._in_thread(partial(self._store_open_segment, even_idle=is_idle_due))
             except (MatriarchError, OSError) as error:
-                log.warning("cannot store the idle record, so a segment is archived instead: %s", error)
+                log.warning("cannot archive the open segment, so it will be closed instead: %s", error)
                 continue
             if until is not None and until > since and self._complete_until == since:
                 self._complete_until = until
                 self._last_at = time.time()
-                checked = until  # The agent's deadline also counts from this time, which can be seconds ago.
+                checked_at = until  # The agent's deadline also counts from this time, which can be seconds ago.
 
-    def _store_idle_record(self) -> float | None:
-        """Return the time in the new record, or None if there may be writes that are not archived."""
+    def _store_open_segment(self, *, even_idle: bool) -> float | None:
+        """Return the time up to which the archive now has every commit, or None if that has not advanced."""
         repository = self._repository
         last = self._last
         flushed = self.flushed
-        if repository is None or last is None or flushed is None or self._folder.ready():
+        if repository is None or last is None or flushed is None:
             return None
         (current,) = following(last, 1)
         if flushed.timeline != current.timeline or not current.start < flushed.lsn < current.end:
             return None
-        if (until := idle_until(current, self._folder.read_beginning(current, flushed.lsn - current.start))) is None:
+        if self._folder.ready().keys() - {current}:  # A standby marks a segment from slices as ready each time.
             return None
-        self._folder.own_system()
-        write_idle_record(repository, IdleRecord(current.text, until))
-        return until.timestamp()
+        end = min(flushed.lsn, self._replicated or flushed.lsn)
+        until = self._open_archiver.store(repository, current, end, even_idle=even_idle)
+        return until.timestamp() if until is not None else None
 
     async def _fill_gaps(self) -> None:
         """Compare pg_wal with the store regularly, and at once on a new timeline."""
@@ -268,7 +274,9 @@ class Archiver:
             self._complete_until = max(written, self._complete_until or 0.0)
         return ArchiveResponse("ok")
 
-    def set_role(self, *, leads: bool, flushed: WalPosition | None) -> None:
+    def set_role(self, *, leads: bool, flushed: WalPosition | None, replicated: int | None = None) -> None:
+        """Slices end by the LSN `replicated`. A failover may abandon later WAL, which no other site must replay."""
+        self._replicated = replicated
         if not self.leads:
             self._followed_until = time.time()
             self._complete_until = None
@@ -370,6 +378,8 @@ class Archiver:
             return
         state.ready = await self._in_thread(self._folder.ready)
         state.looked_at = time.monotonic()
+        if (unfinished := self._unfinished) in state.ready and unfinished is not None:
+            await self._in_thread(partial(self._folder.forget_archived, unfinished))  # It may be whole by now.
         names = {n.text for n in state.ready}
         for archived in state.stored.keys() - names:  # PostgreSQL has marked the file as archived.
             del state.stored[archived]
@@ -426,6 +436,9 @@ class Archiver:
         self._folder.own_system()  # Check after the read, in case the data directory was replaced meanwhile.
         if self._folder.is_tombstone(name):
             return 0
+        if name.kind == "segment" and data.endswith(OPEN_MARK) and damage.first_invalid_record(name, data):
+            self._unfinished = name
+            return None
         if name.kind == "partial" and repository.has(name):
             return 0  # The copy that a demotion stored has different padding, and one copy is enough.
         waited = time.time() - self._state.ready.get(name, self._state.extra.get(name, time.time()))

@@ -13,6 +13,7 @@ from datetime import timedelta
 from itertools import chain, islice
 
 from matriarch.backup.postgresql.wal_archive.listing import GAP_NOTICE, ArchivedFile, Listing, read_listing
+from matriarch.backup.postgresql.wal_archive.open_segment import delete_slices
 from matriarch.decide.backup.wal_retention import (
     Archive,
     ExpiryAction,
@@ -24,6 +25,7 @@ from matriarch.decide.backup.wal_retention import (
     next_step,
     plan_wal,
 )
+from matriarch.decide.restore.segment_ranges import NO_END
 from matriarch.postgres.lsn import SEGMENT_SIZE, format_lsn, parse_lsn, segment_start
 from matriarch.repository import catalog, integrity, names, ownership, sharing
 from matriarch.repository.catalog import Catalog
@@ -58,7 +60,8 @@ class _WalFacts:
     listing: Listing
 
     def __iter__(self) -> Iterator[WalFact]:
-        return map(_wal_fact, chain(self.listing.segment_files, self.listing.others))
+        others = (file for file in self.listing.others if file.name.kind != "slice")  # These go with their segment.
+        return map(_wal_fact, chain(self.listing.segment_files, others))
 
 
 def _fact(backup: StoredBackup) -> PhysicalFact:
@@ -138,6 +141,7 @@ def delete_orphaned_wal(store: Store, *, dry_run: bool) -> int:
     keys = [file.key for file in islice(archive.files, MAX_DELETIONS)]
     if not dry_run:
         notices = [GAP_NOTICE] if store.size(GAP_NOTICE) is not None else []
+        delete_slices(store, snapshot.listing, NO_END)
         delete_all(store, [*notices, *snapshot.listing.fault_records, *keys])
     return len(keys)
 
@@ -162,13 +166,14 @@ def _read_mark(store: Store) -> Mark | None:
 
 def apply_expiry(store: Store, snapshot: ArchiveSnapshot) -> ExpiryAction:
     """Take the step that `snapshot` calls for. The result's `gone` lists the deleted files, at most MAX_DELETIONS."""
-    action = snapshot.turn
+    action = replace(snapshot.turn, files=snapshot.turn.files[:MAX_DELETIONS])
+    if snapshot.plan.frozen is None:
+        delete_slices(store, snapshot.listing, max((file.end or 0 for file in action.files), default=0))
     if action.step is WalRetentionStep.UNMARK:
         store.delete(MARK)
     elif action.step is WalRetentionStep.MARK:
         store.put(MARK, canonical({"format": 1, "before": format_lsn(snapshot.plan.before)}))
     elif action.step is WalRetentionStep.DELETE:
-        action = replace(action, files=action.files[:MAX_DELETIONS])
         delete_all(store, (file.key for file in action.files if file.end is not None))
         delete_all(store, (file.key for file in action.files if file.end is None))  # A history outlives its WAL.
         deleted = {file.name for file in action.files}

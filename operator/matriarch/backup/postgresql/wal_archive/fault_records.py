@@ -31,7 +31,7 @@ def shows_damage(reason: str) -> bool:
 
 def record_fault(store: Store, name: WalName, fault: SegmentFault) -> None:
     """A store that cannot be written causes only a warning."""
-    if name.kind != "segment":  # Every reader opens the histories itself, and no recovery needs another file.
+    if name.kind not in ("segment", "slice"):  # Every reader opens the histories itself, and needs no other file.
         return
     try:
         store.put(fault.key(name), canonical({"format": 1}))

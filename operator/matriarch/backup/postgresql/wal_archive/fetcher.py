@@ -21,11 +21,13 @@ from pathlib import Path
 from typing import Literal, TypeVar
 
 from matriarch.backup.postgresql.wal_archive.names import WalName, following, parse
+from matriarch.backup.postgresql.wal_archive.open_segment import has_local_copy, padded, read_open_segment
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.backoff import backoffs
 from matriarch.common.errors import Corrupt, Refused, Unavailable
 from matriarch.common.files import is_disk_full
 from matriarch.common.reasons import Reason
+from matriarch.decide.restore.slices import OpenSegment
 from matriarch.postgres.lsn import SEGMENT_SIZE
 
 log = logging.getLogger(__name__)
@@ -90,7 +92,7 @@ class Fetcher:
         pauses = backoffs(0.5, 10.0)
         while True:
             try:
-                is_spooled = await self._get(name)
+                is_spooled = await self._get(name) or await self._in_thread(lambda: self._place_slices(name))
             except Unavailable as error:
                 log.warning("%s: %s", name, error)
                 if error.reason == Reason.NO_ROOM and not self.waits_for_free_space:
@@ -145,8 +147,27 @@ class Fetcher:
         """Download the file into the spool atomically. Return False if the archive does not have it."""
         assert self._repository is not None
         data = self._repository.get(name)
-        if data is None:
+        if data is not None:
+            self._write_to_spool(name, data)
+        return data is not None
+
+    def _find_slices(self, name: WalName) -> OpenSegment | None:
+        """Return those that stand in for a missing segment. A cluster's replica needs none: it streams that WAL."""
+        return None
+
+    def _place_slices(self, name: WalName) -> bool:
+        """Put a missing segment together from its slices. Return False if they add nothing to the local WAL."""
+        assert self._repository is not None
+        found = self._find_slices(name) if name.kind == "segment" else None
+        if found is None or not found.slices:
             return False
+        beginning = read_open_segment(self._repository, found)
+        if self._pg_wal is not None and has_local_copy(self._pg_wal, name, beginning):
+            return False
+        self._write_to_spool(name, padded(beginning))
+        return True
+
+    def _write_to_spool(self, name: WalName, data: bytes) -> None:
         part = self._spool / f".{name.text}.{secrets.token_hex(4)}"
         try:
             with part.open("xb") as file:
@@ -162,7 +183,6 @@ class Fetcher:
         except OSError as error:
             part.unlink(missing_ok=True)
             raise _spool_error(f"{name} cannot be written to {self._spool}", error) from None
-        return True
 
     async def _start_prefetch(self, name: WalName) -> None:
         """Start prefetching the segments after `name`, and delete other spooled files, which are no longer needed."""

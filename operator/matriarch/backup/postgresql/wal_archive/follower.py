@@ -22,12 +22,20 @@ from typing import Literal, NamedTuple
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
 from matriarch.backup.postgresql.wal_archive.idle_record import read_idle_record
 from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.open_segment import (
+    OPEN_MARK,
+    find_open_segment,
+    has_local_copy,
+    padded,
+    read_open_segment,
+)
 from matriarch.backup.postgresql.wal_archive.plan import Backoff
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason, FollowerReport
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
 from matriarch.decide.replica_cluster.archive_follower import is_in_history
-from matriarch.postgres.lsn import segment_name
+from matriarch.decide.restore.slices import OpenSegment
+from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import TOMBSTONE, Switch, history_file, parse_history
 
 log = logging.getLogger(__name__)
@@ -59,8 +67,9 @@ class ArchiveFollower(Fetcher):
         *,
         prefetch: int,
         parallel: int = 4,
+        pg_wal: Path | None = None,
     ) -> None:
-        super().__init__(open_repository, own_system, spool, prefetch=prefetch, parallel=parallel)
+        super().__init__(open_repository, own_system, spool, prefetch=prefetch, parallel=parallel, pg_wal=pg_wal)
         self._system = own_system
         self.closed = False
         """If True, no more files are delivered, so PostgreSQL promotes with exactly the WAL that it has."""
@@ -77,6 +86,7 @@ class ArchiveFollower(Fetcher):
         # The latest error of each kind, and when the failures began.
         self._errors: dict[Literal["line", "file"], tuple[MatriarchError, float]] = {}
         self._last_partial = ""  # The segment that was delivered from its partial file.
+        self._joined: tuple[OpenSegment, bytes] | None = None  # The slices that were downloaded last, and their WAL.
 
     async def fetch(self, text: str) -> FetchResult:
         name = parse(text)
@@ -136,6 +146,7 @@ class ArchiveFollower(Fetcher):
             self._absent = None
             self._at_end = None
             self._gap = ""
+            self._joined = None
             self._last_offered = name.text
             self._errors.pop("file", None)
             await self._start_prefetch(name)
@@ -147,6 +158,12 @@ class ArchiveFollower(Fetcher):
         # The segment is absent. Unless a new timeline explains that, this is the end of the archive for now.
         if not await self._is_still_in_history(name):
             return False
+        if await self._in_thread(lambda: self._deliver_slices(name)):
+            self._absent = None
+            self._at_end = None
+            self._last_offered = name.text
+            self._errors.pop("file", None)
+            return True
         since, pause = (absent.since, absent.backoff) if absent is not None else (now, Backoff())
         self._absent = _AbsentSegment(name.text, since, pause.longer(now, first=FIRST_PAUSE, longest=MAX_PAUSE))
         self._at_end = time.monotonic()
@@ -177,6 +194,19 @@ class ArchiveFollower(Fetcher):
         if not await self._is_still_in_history(name):  # A promotion also stores one, after the new timeline's history.
             return False
         await self._in_thread(lambda: (self._spool / name.text).write_bytes(data))
+        return True
+
+    def _deliver_slices(self, name: WalName) -> bool:
+        """Deliver the open segment if its slices have new WAL. PostgreSQL replays it, and then asks for it again."""
+        assert self._repository is not None
+        found = find_open_segment(self._repository.store, name, self._line)
+        if not found.slices or found.end > name.end - 2 * len(OPEN_MARK):  # The whole segment follows at once.
+            return False
+        beginning = read_open_segment(self._repository, found, self._joined)
+        self._joined = (found, beginning)
+        if self._pg_wal is not None and has_local_copy(self._pg_wal, name, beginning):
+            return False
+        self._write_to_spool(name, padded(beginning)[: SEGMENT_SIZE - len(OPEN_MARK)] + OPEN_MARK)
         return True
 
     async def _is_still_in_history(self, name: WalName) -> bool:

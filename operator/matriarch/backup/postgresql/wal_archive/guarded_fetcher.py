@@ -13,13 +13,16 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive.fetcher import Fetcher, FetchResult
-from matriarch.backup.postgresql.wal_archive.names import WalName, parse
+from matriarch.backup.postgresql.wal_archive.names import WalName, history_name, parse
+from matriarch.backup.postgresql.wal_archive.open_segment import find_open_segment
 from matriarch.backup.postgresql.wal_archive.records import read_records, transaction_time
 from matriarch.backup.postgresql.wal_archive.unreplayable import Unreplayable, cut_before, find_unreplayable
 from matriarch.common.errors import Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Target
+from matriarch.decide.restore.slices import OpenSegment
 from matriarch.postgres.lsn import PAGE_SIZE, SEGMENT_SIZE, format_lsn, parse_lsn, segment_name
+from matriarch.postgres.timeline import parse_history
 
 log = logging.getLogger(__name__)
 
@@ -60,6 +63,7 @@ class GuardedFetcher(Fetcher):
     """Needs `pg_wal`. `limit` is set once PostgreSQL has asked for a segment that it may not replay to its end."""
 
     limit: ReplayLimit | None = None
+    _last_missing = WalName("0" * 24, "segment")
 
     async def fetch(self, text: str) -> FetchResult:
         result = await super().fetch(text)
@@ -74,6 +78,16 @@ class GuardedFetcher(Fetcher):
         except OSError as error:
             return FetchResult("no", f"{name} cannot be checked: {error.strerror}")
         return result
+
+    def _find_slices(self, name: WalName) -> OpenSegment | None:
+        """PostgreSQL asks for a missing segment on each earlier timeline too, whose slices may have abandoned WAL."""
+        assert self._repository is not None
+        if name.start == self._last_missing.start and name.timeline < self._last_missing.timeline:
+            return None
+        self._last_missing = name
+        text = self._repository.get(history_name(name.timeline)) if name.timeline > 1 else None
+        history = parse_history(name.timeline, text.decode()) if text else ()
+        return find_open_segment(self._repository.store, name, history)
 
     def _guard(self, name: WalName, file: Path) -> None:
         """End the spooled segment before such a record. Raises Refused if the target is known to lie beyond it."""

@@ -1,8 +1,8 @@
 """Store and read the record which shows that an idle cluster's archive is still complete. All calls block.
 
 The canary commits twice a second, so PostgreSQL never considers a primary idle. While the open segment has no other
-writes, the archiver replaces this one small object instead of having the segment closed. The record is encrypted like
-a WAL file, because a forged one could make a recovery omit writes.
+writes, the archiver replaces this one small object instead of storing slices. The record is encrypted like a WAL file,
+because a forged one could make a recovery omit writes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""List the files under wal/ in a store, and read the timeline histories."""
+"""List the archived files and slices in a store, and read the timeline histories."""
 
 from __future__ import annotations
 
@@ -7,17 +7,26 @@ import re
 import time
 from array import array
 from collections.abc import Container, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import StrEnum
 from itertools import takewhile
 
 from matriarch.backup.postgresql.wal_archive.keyring import Keyring
-from matriarch.backup.postgresql.wal_archive.names import ENCRYPTED, PLAIN, WalName, parse
+from matriarch.backup.postgresql.wal_archive.names import (
+    ENCRYPTED,
+    PLAIN,
+    SLICES,
+    SliceName,
+    WalName,
+    parse,
+    parse_slice,
+)
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository, system_of
 from matriarch.common.errors import Corrupt, Refused
 from matriarch.common.reasons import Reason
-from matriarch.decide.restore.segment_ranges import SegmentRanges
+from matriarch.decide.restore.segment_ranges import NO_END, SegmentRanges
+from matriarch.decide.restore.slices import Slice
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name
 from matriarch.postgres.timeline import Switch, WalPosition, history_file, parse_history
 from matriarch.repository.crypto.keys import Kek
@@ -37,8 +46,8 @@ class SegmentFault(StrEnum):
     """The commits before the record that cannot be replayed can still be restored."""
 
     def key(self, name: WalName) -> str:
-        """Return the key of the record, which a store lists directly after the segment."""
-        return f"wal/{name.text[:8]}/{name}_{self}"
+        """Return the key of the record, which a store lists directly after the segment or slice."""
+        return f"{name.key(encrypted=False).removesuffix(PLAIN)}_{self}"
 
 
 _FAULT_KEY = re.compile(rf"wal/([0-9A-F]{{8}})/(\1[0-9A-F]{{16}})_({'|'.join(SegmentFault)})")
@@ -60,7 +69,7 @@ class Listing:
     def __init__(self) -> None:
         self.segments = SegmentRanges()
         self.others: list[ArchivedFile] = []
-        """Histories, partial segments, backup labels, and the second form of a segment that is stored in both."""
+        """Histories, partial segments, labels, slices, and the second form of a segment that is stored in both."""
         self.strange: list[str] = []
         """Unrecognized keys under wal/. They are reported but never deleted."""
         self.fault_records: dict[str, WalName] = {}
@@ -90,6 +99,16 @@ class Listing:
         elif record.modified > self.segments[segment]:  # Otherwise the segment has been replaced since.
             self.segments.damaged.add(segment)
 
+    def add_slice(self, entry: Entry) -> None:
+        """Add a slice, or the record that follows a damaged one."""
+        slices = self.segments.slices
+        if isinstance(name := name_in_key(entry.key), SliceName):
+            self.others.append(ArchivedFile(name, entry.key, entry.size, entry.modified))
+            slices.append(name.part)
+        elif slices and entry.key == SegmentFault.DAMAGED.key(last := SliceName.of(slices[-1])):
+            self.fault_records[entry.key] = last
+            slices[-1] = replace(slices[-1], is_damaged=True)
+
     @property
     def count(self) -> int:
         return len(self._sizes) + len(self.others)
@@ -112,6 +131,12 @@ class Listing:
     def last_segment(self) -> ArchivedFile | None:
         return next((self.segment(*key) for key in self.segments.newest_first()), None)
 
+    @property
+    def last_wal(self) -> ArchivedFile | None:
+        """The newest segment or slice."""
+        slices = (file for file in self.others if file.name.kind == "slice")
+        return max(filter(None, (self.last_segment, *slices)), key=lambda file: file.name.text, default=None)
+
     def segment(self, timeline: int, number: int) -> ArchivedFile:
         (found,) = self.segments.between(timeline, number, number + 1)
         return self._file(timeline, number, found.position)
@@ -129,7 +154,8 @@ class Listing:
 
 
 def name_in_key(key: str) -> WalName | None:
-    name = parse(key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN))
+    text = key.rpartition("/")[2].removesuffix(ENCRYPTED).removesuffix(PLAIN)
+    name = parse(text) or parse_slice(text)
     return name if name is not None and key in (name.key(encrypted=True), name.key(encrypted=False)) else None
 
 
@@ -146,7 +172,32 @@ def read_listing(store: Store, since: WalPosition | None = None) -> Listing:
                 listing.add(entry)
     for entry in store.list("wal", after=after):
         listing.add(entry)
+    _add_slices(store, listing, after.replace("wal", SLICES, 1))
     return listing
+
+
+def _add_slices(store: Store, listing: Listing, after: str) -> None:
+    """Add those of missing segments. Thousands of others wait for expiry, so the listing jumps over them."""
+    entries = store.list(SLICES, after=after)
+    while (entry := next(entries, None)) is not None:
+        name = name_in_key(entry.key)
+        if isinstance(name, SliceName) and (name.timeline, name.part.number) in listing.segments:
+            stored = next(listing.segments.between(name.timeline, name.part.number, NO_END))
+            entries = store.list(SLICES, after=_slices_prefix(segment_name(name.timeline, stored.end * SEGMENT_SIZE)))
+        else:
+            listing.add_slice(entry)
+
+
+def read_slices(store: Store, segment: WalName) -> list[Slice]:
+    listing = Listing()
+    prefix = _slices_prefix(segment.text)
+    for entry in takewhile(lambda entry: entry.key.startswith(prefix), store.list(SLICES, after=prefix)):
+        listing.add_slice(entry)
+    return listing.segments.slices
+
+
+def _slices_prefix(segment: str) -> str:
+    return f"{SLICES}/{segment[:8]}/{segment}"
 
 
 def histories(

@@ -15,7 +15,6 @@ import signal
 import sys
 import time
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 from matriarch.backup.postgresql.wal_archive.archiver import Archiver
@@ -157,14 +156,14 @@ async def amain(
             leads=config.leads,
             patience=config.patience,
         )
-    pg_wal = Path(config.pgdata, "pg_wal")
-    new_fetcher = ArchiveFollower if config.mode == "follow" else partial(fetcher_class, pg_wal=pg_wal)
+    new_fetcher = ArchiveFollower if config.mode == "follow" else fetcher_class
     fetcher = new_fetcher(
         lambda: open_wal_repository(config, folder.own_system(), stop, keys),
         folder.own_system,
         Path(config.spool),
         prefetch=config.prefetch,
         parallel=config.parallel,
+        pg_wal=Path(config.pgdata, "pg_wal"),
     )
     await serve(Path(config.socket), archiver, fetcher, watch)
     running = asyncio.create_task(archiver.run()) if archiver is not None else None

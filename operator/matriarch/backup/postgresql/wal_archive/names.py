@@ -6,21 +6,26 @@ A name must match one of these forms exactly, not just as a prefix. No other fil
     00000001000000A200000017.partial            the last segment of a timeline that another timeline continues
     00000001000000A200000017.00000028.backup    the label of a base backup
     00000002.history                            a timeline history
+
+A slice of an open segment has a name of our own, which PostgreSQL never uses.
 """
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Literal
 
+from matriarch.decide.restore.slices import Slice
 from matriarch.postgres.lsn import SEGMENT_SIZE, segment_name, segment_start
 from matriarch.postgres.timeline import history_file
 
-Kind = Literal["segment", "partial", "label", "history", "record"]  # point_records.py has the last
+Kind = Literal["segment", "partial", "label", "history", "slice", "record"]  # point_records.py has the last
 
 ENCRYPTED = ".zst.enc"
 PLAIN = ".zst"
+SLICES = "open"  # their folder, which is outside wal/ so that 0.7 ignores them
 
 _FORMS: tuple[tuple[Kind, re.Pattern[str]], ...] = (
     ("segment", re.compile(r"[0-9A-F]{24}")),
@@ -28,6 +33,7 @@ _FORMS: tuple[tuple[Kind, re.Pattern[str]], ...] = (
     ("label", re.compile(r"[0-9A-F]{24}\.[0-9A-F]{8}\.backup")),
     ("history", re.compile(r"[0-9A-F]{8}\.history")),
 )
+_SLICE = re.compile(r"([0-9A-F]{24})\.([0-9A-F]{6})-([0-9A-F]{6})-(\d{8}T\d{6}\.\d{6}Z)")
 _SEGMENTS_PER_ID = (1 << 32) // SEGMENT_SIZE
 
 
@@ -67,6 +73,35 @@ class WalName:
     def order(self) -> tuple[int, str]:
         """Return a sort key that puts histories first, because a timeline's segments are useless without one."""
         return (0 if self.kind == "history" else 1, self.text)
+
+
+@dataclass(frozen=True, slots=True)
+class SliceName(WalName):
+    """`<segment>.<first offset>-<end offset>-<time>`, so that a listing shows how far the slices reach."""
+
+    part: Slice
+
+    @classmethod
+    def of(cls, part: Slice) -> SliceName:
+        offsets = f"{part.start % SEGMENT_SIZE:06X}-{part.end % SEGMENT_SIZE:06X}"
+        time = f"{part.until.astimezone(UTC):%Y%m%dT%H%M%S.%f}Z"
+        return cls(f"{segment_name(part.timeline, part.start)}.{offsets}-{time}", "slice", part)
+
+    def key(self, *, encrypted: bool) -> str:
+        return f"{SLICES}/{self.text[:8]}/{self.text}{ENCRYPTED if encrypted else PLAIN}"
+
+
+def parse_slice(text: str) -> SliceName | None:
+    match = _SLICE.fullmatch(text)
+    if match is None or (segment := parse(match[1])) is None:
+        return None
+    start = segment.start + int(match[2], 16)
+    end = segment.start + int(match[3], 16)
+    try:
+        until = datetime.fromisoformat(match[4])
+    except ValueError:
+        return None
+    return SliceName(text, "slice", Slice(segment.timeline, start, end, until)) if start <= end else None
 
 
 def parse(text: str) -> WalName | None:

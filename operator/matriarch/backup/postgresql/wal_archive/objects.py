@@ -56,7 +56,7 @@ def compress(data: bytes | bytearray, level: int = COMPRESSION_LEVEL) -> bytes:
 
 def expand(name: WalName, packed: bytes) -> bytes:
     """Decompress a file, never beyond the maximum size for its kind. Raises Corrupt."""
-    limit = SEGMENT_SIZE if name.holds_wal else TEXT_LIMIT
+    limit = SEGMENT_SIZE if name.holds_wal or name.kind == "slice" else TEXT_LIMIT
     try:
         size = zstandard.get_frame_parameters(packed).content_size
         if not 0 <= size <= limit:

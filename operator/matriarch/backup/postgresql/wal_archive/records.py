@@ -14,12 +14,14 @@ _LONG_HEADER_FLAG = 0x0002
 _SHORT_PAGE_HEADER_BYTES = 24
 _LONG_PAGE_HEADER_BYTES = 40  # on a segment's first page
 _LENGTH = struct.Struct("=I")
+_XID = struct.Struct("=4xI")
 _RECORD_HEADER_BYTES = 24
 _INFO_OFFSET = 16
 _MANAGER_OFFSET = 17
 
 _TRANSACTION_MANAGER = 1
 _TRANSACTION_ENDS = (0x00, 0x20, 0x30, 0x40)  # COMMIT, ABORT, COMMIT_PREPARED and ABORT_PREPARED
+_COMMITS = (0x00, 0x30)
 _FIELD_SIZES = {252: 5, 253: 3, 254: 5, 255: 2}  # top-level XID, origin, and the long and short length of the data
 _EPOCH = datetime(2000, 1, 1, tzinfo=UTC)
 
@@ -27,6 +29,22 @@ _EPOCH = datetime(2000, 1, 1, tzinfo=UTC)
 class Record(NamedTuple):
     lsn: int
     data: bytes
+
+    @property
+    def end(self) -> int:
+        """The LSN after the record and its alignment, if it ends in the segment in which it begins."""
+        overflow = max(0, self.lsn % PAGE_SIZE + len(self.data) - PAGE_SIZE)
+        further_pages = -(-overflow // (PAGE_SIZE - _SHORT_PAGE_HEADER_BYTES))
+        return _aligned(self.lsn + len(self.data) + further_pages * _SHORT_PAGE_HEADER_BYTES)
+
+    @property
+    def xid(self) -> int:
+        return int(_XID.unpack_from(self.data)[0])
+
+    @property
+    def kind(self) -> tuple[int, int]:
+        """The info that belongs to the resource manager, and that manager."""
+        return self.data[_INFO_OFFSET] & 0xF0, self.manager
 
     @property
     def manager(self) -> int:
@@ -40,6 +58,10 @@ class Record(NamedTuple):
     @property
     def ends_transaction(self) -> bool:
         return self.manager == _TRANSACTION_MANAGER and self.operation in _TRANSACTION_ENDS
+
+    @property
+    def is_commit(self) -> bool:
+        return self.manager == _TRANSACTION_MANAGER and self.operation in _COMMITS
 
 
 def main_data(record: bytes) -> bytes:
@@ -93,14 +115,23 @@ def records_on_pages(pages: Iterable[tuple[int, bytes]]) -> Iterator[Record]:
 
 
 def _pages(start: int, segments: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Yield the pages that are in use, each with its LSN."""
     for index, segment in enumerate(segments):
-        for offset in range(0, SEGMENT_SIZE, PAGE_SIZE):
-            lsn = start + index * SEGMENT_SIZE + offset
-            _, address, _ = _PAGE_HEADER.unpack_from(segment, offset)
-            if address != lsn:
-                break
-            yield lsn, segment[offset : offset + PAGE_SIZE]
+        yield from pages_in_use(start + index * SEGMENT_SIZE, segment)
+
+
+def pages_in_use(start: int, data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the pages from the LSN `start` up to the first unused one, each with its LSN. The last may be padded."""
+    for offset in range(0, len(data), PAGE_SIZE):
+        page = data[offset : offset + PAGE_SIZE].ljust(PAGE_SIZE, b"\0")
+        _, address, _ = _PAGE_HEADER.unpack_from(page)
+        if address != start + offset:
+            return
+        yield address, page
+
+
+def begins_inside_record(page: bytes) -> bool:
+    _, _, remaining = _PAGE_HEADER.unpack_from(page)
+    return bool(remaining)
 
 
 def _aligned(size: int) -> int:

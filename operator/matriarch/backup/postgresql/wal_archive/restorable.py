@@ -21,13 +21,13 @@ from matriarch.backup.postgresql.wal_archive.listing import (
     read_listing,
     read_segment,
 )
+from matriarch.backup.postgresql.wal_archive.names import SliceName
 from matriarch.backup.postgresql.wal_archive.stored_segment import last_replayable_commit
 from matriarch.common.errors import Corrupt, MatriarchError, Refused
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import Archive, CoveringPosition, Route, Target, route
 from matriarch.decide.restore.recovery_window import (
     BaseBackup,
-    IdleRecord,
     RecoveryRange,
     RecoveryWindow,
     merge_periods,
@@ -195,8 +195,8 @@ def restorable(
     intact = {b.id for b in physical if b.is_good and b.id not in spoilt}
     good = frozenset(b.id for b in physical if b.id in intact and b.opens)
     bases = [base_of(backup.manifest.body) for backup in physical]
-    segments = listing.segments
     bad_files = list(filter(None, map(name_in_key, damaged)))
+    segments = listing.segments.without_slices({name.part for name in bad_files if isinstance(name, SliceName)})
     useless = {(name.timeline, name.start // SEGMENT_SIZE) for name in bad_files if name.kind == "segment"}
     try:
         lines, unread = histories(store, listing, keys, system, skip=damaged)
@@ -219,7 +219,7 @@ def restorable(
 def _end_at_commits(
     ranges: Iterable[RecoveryRange], store: Store, listing: Listing, keys: tuple[Kek, ...], system: int
 ) -> tuple[RecoveryRange, ...]:
-    """End each range at its last commit, or at the end of the idle period after it.
+    """End each range at its last commit, or at the later time that its slices or the idle record state.
 
     The upload is later than that commit by as long as the store was unavailable.
     """
@@ -227,8 +227,8 @@ def _end_at_commits(
     commits = LastCommits(store, listing, keys, system)
 
     def end_time(reach: RecoveryRange) -> datetime:
-        if (until := idle_until(reach, idle)) is not None:
-            return until
+        if (record := reach.idle_record(idle)) is not None:
+            return record.until
         try:
             commit = commits.of(reach)
         except MatriarchError:  # `verify` reports a segment that cannot be read.
@@ -239,14 +239,6 @@ def _end_at_commits(
         return commit or reach.last_time
 
     return tuple(replace(r, last_time=max(r.first_time, end_time(r))) for r in ranges)
-
-
-def idle_until(reach: RecoveryRange, idle: IdleRecord | None) -> datetime | None:
-    """Return the time up to which the idle record shows that the range has every commit."""
-    if idle is None or reach.is_blocked:
-        return None
-    record = idle.ending_at(reach.timeline, reach.last)
-    return record.until if record else None
 
 
 class LastCommits:

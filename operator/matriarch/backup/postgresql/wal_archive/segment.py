@@ -10,7 +10,7 @@ import struct
 from collections.abc import Iterator
 from datetime import datetime
 
-from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.names import SliceName, WalName
 from matriarch.backup.postgresql.wal_archive.records import transaction_time
 from matriarch.backup.postgresql.wal_archive.report import ArchiveReason
 from matriarch.common.errors import Refused
@@ -34,17 +34,6 @@ _PREVIOUS = struct.Struct("=8xQ")  # the LSN of the previous record
 _SWITCH = (_MIN_RECORD_BYTES, 0x40, 0)  # XLOG_SWITCH
 _SHUTDOWN = (0x00, 0)  # XLOG_CHECKPOINT_SHUTDOWN
 _COMMITS = ((0x00, 1), (0x30, 1))  # XLOG_XACT_COMMIT and XLOG_XACT_COMMIT_PREPARED
-_MESSAGE = (0x00, 21)  # XLOG_LOGICAL_MESSAGE
-_CANARY_MESSAGE = b"matriarch\0canary"  # its prefix and content; see agent/postgres/status.py
-_HOUSEKEEPING = {
-    (0x10, 0),  # XLOG_CHECKPOINT_ONLINE
-    (0xA0, 0),  # XLOG_FPI_FOR_HINT, caused by reads
-    (0xE0, 0),  # XLOG_CHECKPOINT_REDO
-    (0x00, 3),  # CLOG_ZEROPAGE
-    (0x10, 8),  # XLOG_RUNNING_XACTS
-    (0x10, 9),  # XLOG_HEAP2_PRUNE_ON_ACCESS, caused by reads
-    (0x00, 18),  # COMMIT_TS_ZEROPAGE
-}
 
 
 def check(name: WalName, data: bytes | bytearray, system: int) -> None:
@@ -53,6 +42,9 @@ def check(name: WalName, data: bytes | bytearray, system: int) -> None:
         _check_wal(name, data, system)
     elif name.kind == "history":
         _check_history(name, data)
+    elif isinstance(name, SliceName):
+        if len(data) != name.part.end - name.part.start:
+            raise _bad_segment_error(name, f"it has {len(data)} bytes")
     elif name.kind == "record":
         if len(data) > TEXT_LIMIT:
             raise _bad_segment_error(name, "it is too large")
@@ -107,30 +99,6 @@ def last_commit(data: bytes) -> datetime | None:
     for info, manager, record in _records(data):
         if (info & 0x70, manager) in _COMMITS:
             commit = record
-    return None if commit is None else transaction_time(commit)
-
-
-def idle_until(name: WalName, flushed: bytes) -> datetime | None:
-    """Return the time of the canary's last commit in the flushed part of a segment, or None if it has other writes.
-
-    Every record counts as a write unless it is known to change no data.
-    """
-    if len(flushed) < _HEADER.size:
-        return None
-    magic, _, _, address, continued, *_ = _HEADER.unpack_from(flushed)
-    if magic not in _MAGICS or address != name.start or continued:
-        return None
-    canaries = set[bytes]()
-    commit = None
-    for info, manager, record in _records(flushed):
-        kind = (info & 0xF0, manager)
-        xid = record[4:8]
-        if kind == _MESSAGE and record.endswith(_CANARY_MESSAGE):
-            canaries.add(xid)
-        elif (info & 0x70, manager) in _COMMITS and xid in canaries:
-            commit = record
-        elif kind not in _HOUSEKEEPING:
-            return None
     return None if commit is None else transaction_time(commit)
 
 

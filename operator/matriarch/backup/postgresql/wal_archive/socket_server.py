@@ -83,8 +83,9 @@ async def _answer(line: str, archiver: Archiver | None, fetcher: Fetcher, watch:
             return f"ok {name} {found.text}" if found.word == "ok" else f"{found.word} {found.text}"
         case ["status", *words] if archiver is not None:
             if words:
-                flushed = WalPosition(int(words[1]), int(words[2])) if len(words) == 3 else None
-                archiver.set_role(leads=words[0] == "leads", flushed=flushed)
+                flushed = WalPosition(int(words[1]), int(words[2])) if len(words) >= 3 else None
+                replicated = int(words[3]) if len(words) == 4 else None
+                archiver.set_role(leads=words[0] == "leads", flushed=flushed, replicated=replicated)
             report = msgspec.to_builtins(archiver.report())
             watched = {"continuous": watch and watch.latest, "proof": watch and watch.proof}
             return json.dumps(report | msgspec.to_builtins(watched))

@@ -61,7 +61,8 @@ def verify_files(
     Raises Unavailable if the store is unreachable, because that is no evidence of damage to a file.
     """
     segments = len(listing.segments) + sum(file.name.holds_wal for file in listing.others)
-    tracker.step("Reading WAL", bytes_total=segments * SEGMENT_SIZE)
+    sliced = sum(each.end - each.start for each in listing.segments.slices)
+    tracker.step("Reading WAL", bytes_total=segments * SEGMENT_SIZE + sliced)
     reader = _Reader(store, listing, keys, system, tracker, allow_unencrypted=allow_unencrypted)
     for _ in map_ahead(reader.read, listing.files, WORKERS):
         stop.check()

@@ -143,10 +143,15 @@ class WalDirectory:
         self._buffers = threading.local()
         return had_buffers
 
-    def read_beginning(self, name: WalName, size: int) -> bytes:
-        """Return the first bytes of a segment that is still being written. Raises OSError."""
+    def read_part(self, name: WalName, start: int, end: int) -> bytes:
+        """Return the WAL between two LSNs of a segment that is still being written. Raises OSError."""
         with (self._wal / name.text).open("rb") as file:
-            return file.read(size)
+            file.seek(start - name.start)
+            return file.read(max(0, end - start))
+
+    def forget_archived(self, name: WalName) -> None:
+        """Remove the mark that lets a checkpoint recycle the segment."""
+        (self._wal / "archive_status" / f"{name}.done").unlink(missing_ok=True)
 
     def has_history(self, timeline: int) -> bool:
         """Return whether a real history file exists. The agent also writes tombstones, which name no parent."""

@@ -71,6 +71,10 @@ class WalRepository:
         self._backup_starts: dict[str, int | None] = {}  # by backup ID; None for a logical backup
 
     @property
+    def store(self) -> Store:
+        return self._store
+
+    @property
     def address(self) -> str:
         return self._store.address
 

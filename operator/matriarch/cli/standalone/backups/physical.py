@@ -16,6 +16,7 @@ from matriarch.backup.postgresql.wal_archive import main as archive
 from matriarch.backup.postgresql.wal_archive.config import ArchiveConfig
 from matriarch.backup.postgresql.wal_archive.guarded_fetcher import GuardedFetcher
 from matriarch.backup.postgresql.wal_archive.listing import open_reader
+from matriarch.backup.postgresql.wal_archive.open_segment import padded, read_open_segment
 from matriarch.backup.postgresql.wal_archive.pipe_server import shell_command
 from matriarch.backup.postgresql.wal_archive.restorable import (
     ArchiveReader,
@@ -33,6 +34,7 @@ from matriarch.common.architecture import restore_warnings
 from matriarch.common.console import note, warn
 from matriarch.common.database_url import is_sqlite_url
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.files import fsync
 from matriarch.common.progress import size
 from matriarch.common.reasons import Reason
 from matriarch.decide.restore.pitr import LATEST, Target
@@ -59,6 +61,7 @@ class _Replay:
     target: Target
     restore_command: str | None = None
     timeline: int | None = None
+    last_segment: tuple[str, bytes] | None = None  # the name and content of a file to put into pg_wal
 
 
 def restore(directory: Path, options: RestoreOptions) -> None:
@@ -92,7 +95,14 @@ def restore(directory: Path, options: RestoreOptions) -> None:
             tracker=tracker,
             stop=access.stop,
         )
-        return physical_restore.restore(request)
+        restored = physical_restore.restore(request)
+        if replay.last_segment is not None:
+            name, content = replay.last_segment
+            path = directory / "pg_wal" / name
+            path.touch(0o600)
+            path.write_bytes(content)
+            fsync(path, path.parent)
+        return restored
 
     if options.wal_archive and options.store is None:
         access.run(_archive_recent_commits(access, target), "reading the WAL archive")
@@ -153,9 +163,11 @@ def _plan_replay(access: StoreAccess, options: RestoreOptions, restore_command: 
     refined = refine_time_target(plan, wal, access.stop)
     if not refined.is_end_of_wal:
         return _Replay(opened.body.name, refined.target, restore_command, route.timeline)
-    # Replay all but the open segment, which may be archived with later writes before the server starts.
-    without_open_segment = f"test %f != {segment_name(route.timeline, route.end)} || exit 1; {restore_command}"
-    return _Replay(opened.body.name, LATEST, without_open_segment, route.timeline)
+    # The open segment may be archived with later writes before the server starts, so it is never fetched.
+    name = segment_name(route.timeline, route.end)
+    without_open_segment = f"case %f in ????????{name[8:]}) exit 1;; esac; {restore_command}"
+    last_segment = (name, padded(read_open_segment(wal, route.open_segment))) if route.open_segment else None
+    return _Replay(opened.body.name, LATEST, without_open_segment, route.timeline, last_segment)
 
 
 def _store_flags(options: StoreOptions) -> list[str]:

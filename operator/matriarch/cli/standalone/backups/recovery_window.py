@@ -32,8 +32,8 @@ def print_recovery(restorable: Restorable) -> None:
             rows.append((span.backup, str(span.timeline), *times, *positions, state))
         show(terminal.table(head, rows))
         note(
-            "FROM is when the backup ended. TO is the last commit in the last segment. If that segment cannot be "
-            "read or has no commit, TO is when the store received it, which is later."
+            "FROM is when the backup ended. TO is the last commit, or a time until which there was no other. If the "
+            "last segment cannot be read or has no commit, TO is when the store received it, which is later."
         )
     elif restorable.segments:
         note(
@@ -55,9 +55,9 @@ def describe_loss(name: WalName, restorable: Restorable) -> str:
     """Describe what cannot be restored because this archived file is damaged."""
     if name.kind == "history":
         return f"recovery cannot follow timeline {name.timeline}, except from a backup made on it"
-    if name.kind != "segment":
+    if name.kind not in ("segment", "slice"):
         return "no restore needs this file"
-    interrupted = [span for span in restorable.recovery.reaches if span.gap_start == name.text]
+    interrupted = [span for span in restorable.recovery.reaches if span.gap_start == name.text[:24]]
     if not interrupted:
         return "recovery from the stored backups does not reach this file, or earlier WAL is already missing or damaged"
     until = max(span.last_time for span in interrupted)
