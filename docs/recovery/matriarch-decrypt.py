@@ -2,7 +2,7 @@
 """Decrypt and restore a downloaded Matriarch store. This script needs the key, but no other part of Matriarch.
 
     pip install cryptography zstandard
-    aws s3 sync s3://BUCKET/PREFIX/CLUSTER store        # manifests, logical, physical, wal, pages, keys, …
+    aws s3 sync s3://BUCKET/PREFIX/CLUSTER store        # manifests, logical, physical, wal, open, pages, keys, …
 
     python3 matriarch-decrypt.py list    KEY store                     check manifests and list backups, newest first
     python3 matriarch-decrypt.py verify  KEY store                     read and check all data; write nothing
@@ -636,8 +636,24 @@ def restore_physical(store, manifest, found, out, wal):
             with (out / place(file)).open("rb") as made:
                 digest = hashlib.file_digest(made, "sha256").hexdigest()
             need(digest == file["sha256"], f"{file['path']} does not match its checksum")
+    if wal is not None:
+        add_open_segments(out / "pg_wal", wal, histories)
     finish_directory(out, contents, wal)
     return sum(file["size"] for file in contents["files"])
+
+
+def add_open_segments(pg_wal, wal, histories):
+    """PostgreSQL looks in pg_wal for a segment that the archive lacks. The backup's own copy may be the longer one."""
+    ends = timeline_ends(histories)
+    for path in Path(wal).glob("*.open"):
+        name, data = path.stem, path.read_bytes()
+        start = (int(name[8:16], 16) * 256 + int(name[16:24], 16)) * SEGMENT
+        if (end := ends.get(int(name[:8], 16))) is not None:
+            data = data[: max(0, end - start)]  # a failover abandoned the rest
+        own = pg_wal / name
+        if data and not (own.exists() and own.read_bytes().startswith(data)):
+            own.write_bytes(data.ljust(SEGMENT, b"\0"))
+            own.chmod(0o600)
 
 
 def lineage(manifest, found):
@@ -795,20 +811,30 @@ def newest_line(wal):
     return str(max(lines)) if lines else "current"
 
 
+def position(lsn):
+    high, low = lsn.split("/")
+    return (int(high, 16) << 32) + int(low, 16)
+
+
 def segment(lsn):
     """Return the number of the WAL segment that contains `lsn`."""
-    high, low = lsn.split("/")
-    return ((int(high, 16) << 32) + int(low, 16)) // SEGMENT
+    return position(lsn) // SEGMENT
+
+
+def timeline_ends(histories):
+    """Return the position at which each ancestor of the newest timeline ends, oldest first."""
+    text = histories[max(histories)].decode() if histories else ""
+    rows = [row.split()[:2] for row in text.splitlines() if row.strip() and not row.startswith("#")]
+    return {int(line): position(lsn) for line, lsn in rows}
 
 
 def newest_path(histories):
     """Return (timeline, first segment) for the newest timeline and its ancestors, oldest first."""
     if not histories:
         return []
-    newest = max(histories)
-    rows = [r.split()[:2] for r in histories[newest].decode().splitlines() if r.strip() and not r.startswith("#")]
-    begins = [0, *(segment(lsn) for _, lsn in rows)]
-    return list(zip([*(int(line) for line, _ in rows), newest], begins, strict=True))
+    ends = timeline_ends(histories)
+    begins = [0, *(end // SEGMENT for end in ends.values())]
+    return list(zip([*ends, max(histories)], begins, strict=True))
 
 
 def missing_after(manifest, names, histories):
@@ -819,12 +845,14 @@ def missing_after(manifest, names, histories):
     own = manifest["body"]["physical"]
     path = newest_path(histories) or [(own["timeline"], 0)]
     have = {(int(n[:8], 16), int(n[8:16], 16) * 256 + int(n[16:24], 16)) for n in names if len(n) == 24}
+    # Slices are stored only after the segment before them.
+    before_open = {(int(n[:8], 16), int(n[8:16], 16) * 256 + int(n[16:24], 16) - 1) for n in names if ".open" in n}
 
     def line_at(number):
         return [line for line, begins in path if begins <= number][-1]
 
     first = segment(own["stop_lsn"])
-    last = max((number for line, number in have if line_at(number) == line), default=0)
+    last = max((number for line, number in have | before_open if line_at(number) == line), default=0)
     if line_at(first) != own["timeline"]:
         return ""  # the backup is on an abandoned timeline
     lost = [number for number in range(first, last + 1) if (line_at(number), number) not in have]
@@ -840,47 +868,77 @@ def missing_after(manifest, names, histories):
 def archived(store):
     """Verify each archived file and yield (name, content)."""
     system = json.loads((store.folder / "owner.json").read_bytes())["system_identifier"]
+    whole = set()
     for path in listed(store.folder / "wal", "*/*"):
-        encrypted = path.name.endswith(".zst.enc")
-        need(encrypted or path.name.endswith(".zst"), f"{path} is not a Matriarch archive file")
-        name = path.name.removesuffix(".enc").removesuffix(".zst")
-        key = f"wal/{name[:8]}/{path.name}"
-        need(path.parent.name == name[:8], f"{path} is in the wrong timeline's folder")
-        limit = SEGMENT if not name.endswith((".history", ".backup")) else 1 << 20
-        if encrypted:
-            with path.open("rb") as file:
-                pieces = store.opened(file, key)
-                text, _, dek = next(pieces)
-                packed = b"".join(pieces)
-                file.seek(0)
-                dek_id = file.read(38)[22:]
-            context = json.loads(text)
-            wanted = {
-                "format": 1, "role": "wal", "system": system, "timeline": int(name[:8], 16), "name": name,
-                "path": key, "codec": "zstd",
-            }  # fmt: skip
-            need(
-                all(context.get(k) == v for k, v in wanted.items()),
-                f"{key} has a mismatched header, for {context.get('name')}",
-            )
-            need(context["packed"] == len(packed), f"{key} does not have the size in its header")
-        else:
-            need(store.key is None, f"{key} is unencrypted and cannot be authenticated; use `-` as the key")
-            packed = path.read_bytes()
-        try:
-            need(
-                0 <= zstandard.get_frame_parameters(packed).content_size <= limit,
-                f"{key} declares an invalid uncompressed size",
-            )
-            data = zstandard.ZstdDecompressor().decompress(packed, max_output_size=limit, allow_extra_data=False)
-        except zstandard.ZstdError as error:
-            raise Bad(f"{key} cannot be decompressed: {error}") from None
-        if encrypted:
-            digest_key = hkdf(dek, dek_id, b"matriarch/wal-digest/1", 32)
-            mac = hmac.digest(digest_key, data, "sha256").hex()
-            need(hmac.compare_digest(mac, context["digest"]), f"{key} does not match its digest")
-        check_segment(name, data, int(system))
-        yield name, data
+        if not path.name.endswith(("_damaged", "_unreplayable")):
+            name, data = read_wal_object(store, path, system)
+            check_segment(name, data, int(system))
+            whole.add(name)
+            yield name, data
+    yield from open_segments(store, system, whole)
+
+
+def open_segments(store, system, whole):
+    """Put together the segments that are stored only in slices, each up to its first missing slice."""
+    slices = {}
+    for path in listed(store.folder / "open", "*/*.zst*"):
+        whole_name, _, offsets = path.name.partition(".")
+        first, end = (int(offset, 16) for offset in offsets.split("-")[:2])
+        if whole_name not in whole:
+            slices.setdefault(whole_name, []).append((end, first, path))
+    for whole_name, parts in slices.items():
+        data = b""
+        for end, first, path in sorted(parts):
+            if first <= len(data) and not path.with_name(path.name.partition(".zst")[0] + "_damaged").exists():
+                name, part = read_wal_object(store, path, system)
+                need(len(part) == end - first, f"{name} has {len(part)} bytes")
+                data = data[:first] + part
+        if len(data) < max(parts)[0]:
+            print(f"note: a slice of {whole_name} is missing or damaged, so its WAL ends early", file=sys.stderr)
+        if data:
+            yield f"{whole_name}.open", data
+
+
+def read_wal_object(store, path, system):
+    encrypted = path.name.endswith(".zst.enc")
+    need(encrypted or path.name.endswith(".zst"), f"{path} is not a Matriarch archive file")
+    name = path.name.removesuffix(".enc").removesuffix(".zst")
+    key = f"{path.parent.parent.name}/{name[:8]}/{path.name}"
+    need(path.parent.name == name[:8], f"{path} is in the wrong timeline's folder")
+    limit = SEGMENT if not name.endswith((".history", ".backup")) else 1 << 20
+    if encrypted:
+        with path.open("rb") as file:
+            pieces = store.opened(file, key)
+            text, _, dek = next(pieces)
+            packed = b"".join(pieces)
+            file.seek(0)
+            dek_id = file.read(38)[22:]
+        context = json.loads(text)
+        wanted = {
+            "format": 1, "role": "wal", "system": system, "timeline": int(name[:8], 16), "name": name,
+            "path": key, "codec": "zstd",
+        }  # fmt: skip
+        need(
+            all(context.get(k) == v for k, v in wanted.items()),
+            f"{key} has a mismatched header, for {context.get('name')}",
+        )
+        need(context["packed"] == len(packed), f"{key} does not have the size in its header")
+    else:
+        need(store.key is None, f"{key} is unencrypted and cannot be authenticated; use `-` as the key")
+        packed = path.read_bytes()
+    try:
+        need(
+            0 <= zstandard.get_frame_parameters(packed).content_size <= limit,
+            f"{key} declares an invalid uncompressed size",
+        )
+        data = zstandard.ZstdDecompressor().decompress(packed, max_output_size=limit, allow_extra_data=False)
+    except zstandard.ZstdError as error:
+        raise Bad(f"{key} cannot be decompressed: {error}") from None
+    if encrypted:
+        digest_key = hkdf(dek, dek_id, b"matriarch/wal-digest/1", 32)
+        mac = hmac.digest(digest_key, data, "sha256").hex()
+        need(hmac.compare_digest(mac, context["digest"]), f"{key} does not match its digest")
+    return name, data
 
 
 def check_segment(name, data, system):

@@ -10,10 +10,12 @@ import math
 import re
 import resource
 import secrets
+import time
 from dataclasses import replace
 
 from tests.histories import laws
 from tests.histories.databases import SCHEMA, TABLE
+from tests.histories.history import POSTGRESQL
 from tests.histories.record import NO_DATABASE, Change
 from tests.histories.restores import Request, by_command
 from tests.histories.statements import read_backups, read_statement
@@ -22,6 +24,7 @@ from tests.histories.world import ROUND, DatabaseLost, Law, World
 from tests.support.clock import DAY, MINUTE
 from tests.support.serve import BACKUPS
 
+_SLICE_SECONDS = 16
 _OUTAGE_RESTORE_SECONDS = 120  # The probe of the failing store may take 15 s. The rest is for a slow machine.
 
 
@@ -283,15 +286,48 @@ def outage(world: World, store: str, fault: str, meanwhile: str = "") -> None:
             laws.check_restore(world, Request(timeout=_OUTAGE_RESTORE_SECONDS))
 
 
+def at_upload(world: World, fault: str, when: str, store: str) -> None:
+    """`before`, `during` or `after` a slice's upload: `crash` the server, `kill` the process, or `lose_store`."""
+    machine = world.machine
+    _protect(world)
+    write(world, "50")
+    world.suspects.append(world.write())
+    is_held = when == "during" and fault != "lose_store"
+    with machine.stores[store].failing("silent") if is_held else contextlib.nullcontext():
+        if when == "during":
+            machine.clock.jump(_SLICE_SECONDS)
+            time.sleep(1.5 if is_held else world.random.random())  # `serve` polls once a second.
+        elif when == "after":
+            machine.pass_time(_SLICE_SECONDS)
+        if fault == "crash":
+            restart_database(world, "crash")
+        elif fault == "kill":
+            kill_serve(world)
+        else:
+            _damage_objects(world, "delete", "everything", 0, store)
+
+
 def damage(world: World, how: str, kind: str, age: str, store: str, met_by: str) -> None:
     """`corrupt` or `delete` an object of a kind in stores.py, which has `age` newer ones. Then `look`, or `wait`."""
     machine = world.machine
     for _ in range(2):  # Give the chain something to lose.
+        if kind == "changes" and machine.history.engine == POSTGRESQL:
+            world.write()
+            machine.database.sql("SELECT pg_switch_wal()")
         write(world, "50")
+    if _damage_objects(world, how, kind, int(age), store) and met_by != "wait":
+        look(world, met_by)
+    if kind == "slice" and world.damage.injected == 1:  # The server still has that WAL, so nothing is lost.
+        world.damage.must_be_reported = False
+
+
+def _damage_objects(world: World, how: str, kind: str, age: int, store: str) -> bool:
+    """Return False if the store has none of this kind."""
+    machine = world.machine
     objects = machine.stores[store].objects(kind)
     if not objects:
-        return
-    for path in objects if kind == "everything" else [objects[min(int(age), len(objects) - 1)]]:
+        return False
+    for path in objects if kind == "everything" else [objects[min(age, len(objects) - 1)]]:
         machine.log(f"{how} {path}")
         with contextlib.suppress(FileNotFoundError):  # `serve` has just replaced or deleted it.
             world.damage.stored_at = machine.clock.at(path.stat().st_mtime)
@@ -302,8 +338,7 @@ def damage(world: World, how: str, kind: str, age: str, store: str, met_by: str)
     world.window_since = math.inf
     world.is_disturbed = True
     world.suspects.append(world.marks[-1])
-    if met_by != "wait":
-        look(world, met_by)
+    return True
 
 
 def _protect(world: World, *, meets_damage: bool = False) -> None:

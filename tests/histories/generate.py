@@ -39,6 +39,8 @@ _BY_ENGINE = {
     POSTGRESQL: {
         "checkpoint": 3,
         "undo": 2,
+        "at_upload crash|kill|lose_store before|during|after STORE": 4,
+        "damage corrupt|delete slice 0|1 STORE wait|verify|drill": 1.5,
         "backup physical": 1,
         "restore command backup directory": 1,
         "damage corrupt|delete base 0|5 STORE wait|verify|drill": 1,
@@ -50,6 +52,7 @@ _CLUSTER = {
     "ddl create|alter|drop": 6,
     "failover": 4,
     "switchover": 3,
+    "at_upload failover|rebuild|lose_store before|during|after": 3,
     "edit setting|restart|instances": 3,
     "backup logical|physical|incremental|incremental": 6,
     "schedule often|rarely": 1,

@@ -10,6 +10,7 @@ from tests.histories.gateway import Gateway
 
 _PATTERNS = {
     "changes": ("pages/*/*/*.pages.*", f"wal/*/{'?' * 24}.zst*"),
+    "slice": ("open/*/*.zst*",),
     "backup": ("logical/*",),
     "base": ("physical/*/*.pack.*",),
     "manifest": ("manifests/*",),

@@ -26,6 +26,8 @@ SOUND = [
     "postgresql folder 7d: new_machine retired other_path; damage delete everything 0 folder wait",
     "postgresql folder 7d: damage corrupt changes 0 folder verify",
     "postgresql folder 7d: damage corrupt base 0 folder verify",
+    "postgresql bucket 7d: at_upload crash during bucket; at_upload kill after bucket; new_machine lost same_path",
+    "postgresql folder 7d: damage corrupt slice 0 folder verify",
     "postgresql folder 7d: days 8; damage delete base 0 folder verify",
 ]
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import re
+import time
 from dataclasses import replace
 
 from dev.clients.kubectl import has_condition, wait
@@ -57,6 +58,33 @@ def _crash_primary(cluster: Cluster) -> None:
 
     wait("another epoch", lambda: cluster.epoch() > epoch, timeout=PATIENCE, show=cluster.describe)
     wait("the new Pod", has_new_pod, timeout=PATIENCE, poll=1, show=cluster.describe)
+
+
+def at_upload(world: World, fault: str, when: str) -> None:
+    """`before`, `during` or `after` a slice's upload: a `failover`, a `rebuild` from the bucket, or `lose_store`."""
+    machine = world.machine
+    world.is_disturbed = True
+    laws.protection_repairs_itself(world)
+
+    def await_slice() -> None:
+        earlier = set(machine.bucket.objects(machine.folder, "open/*"))
+        world.suspects.append(world.write())
+        wait("a slice", lambda: set(machine.bucket.objects(machine.folder, "open/*")) - earlier, timeout=PATIENCE)
+
+    await_slice()
+    if when == "after":
+        await_slice()
+    else:
+        world.suspects.append(world.write())
+    if when == "during":  # The next slice is due 15 s after the time in the last one, and the archiver polls.
+        time.sleep(world.random.uniform(13.5, 15.5))
+    if fault == "failover":
+        _crash_primary(machine.cluster)
+        _settle_without_loss(world)
+    elif fault == "rebuild":
+        apply_again(world, "lost")
+    else:
+        _damage_objects(world, "delete", "everything")
 
 
 def switchover(world: World) -> None:
@@ -217,8 +245,16 @@ def acknowledge_loss(world: World) -> None:
 def damage(world: World, how: str, kind: str) -> None:
     """`delete` or `corrupt` what the newest state needs, or `deny reads`. Only a drill can meet changed bytes."""
     machine = world.machine
+    if kind == "changes":
+        world.write()
+        machine.database.sql("SELECT pg_switch_wal()")
     world.is_disturbed = True
     laws.protection_repairs_itself(world)  # Now there is WAL after the newest base backup.
+    _damage_objects(world, how, kind)
+
+
+def _damage_objects(world: World, how: str, kind: str) -> None:
+    machine = world.machine
     world.suspects.append(world.marks[-1])
     world.damage.injected += 1
     world.is_disturbed = True

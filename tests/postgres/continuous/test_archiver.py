@@ -40,7 +40,9 @@ def test_idle_server_gets_no_switch_while_the_recovery_point_advances(new_server
     assert len(read_listing(project.store()).segments) == segments
 
     project.await_archived(server.add_note(1))
-    assert len(read_listing(project.store()).segments) == segments + 1
+    listing = read_listing(project.store())
+    assert len(listing.segments) == segments
+    assert listing.segments.slices
 
 
 def test_switches_keep_their_distance_whatever_the_interval(new_server, new_project):

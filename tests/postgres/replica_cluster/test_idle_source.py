@@ -33,11 +33,12 @@ async def run_canary(server):
 
 
 @pytest.mark.timeout(IDLE_SECONDS + 300)
-async def test_only_writes_close_segments(tools, far, monkeypatch):
+async def test_neither_idle_time_nor_writes_close_segments(tools, far, monkeypatch):
     home = far.home
     away = far.away
     monkeypatch.setattr(source_follower, "ARCHIVE_IDLE_LIMIT", 70 * SECOND)
-    command = f"{CLIENT} --socket {home.member.paths.run}/archive.sock push %p %f"
+    run = os.path.relpath(home.member.paths.run, home.member.paths.pgdata)  # PostgreSQL runs the command in the latter.
+    command = f"{CLIENT} --socket {run}/archive.sock push %p %f"
     monkeypatch.setitem(settings._ARCHIVE["on"], "archive_command", command)
     monkeypatch.setitem(settings._ARCHIVE["on"], "autovacuum", "off")  # Its first rounds write to the new catalogs.
     home.instance.settings.applied = None
@@ -45,7 +46,6 @@ async def test_only_writes_close_segments(tools, far, monkeypatch):
     try:
         await home.member.sql("VACUUM ANALYZE")
         await far.back_up()
-        away.archive = None
         follow_archive_only(away)
         await away.start()
         await far.wait_replaying()
@@ -62,8 +62,28 @@ async def test_only_writes_close_segments(tools, far, monkeypatch):
         assert (await instance_status(away.instance))["lag_seconds"] < 70
 
         before = far.source_wal_files()
-        await far.insert_row(2, finished=False)
-        await eventually(lambda: far.source_wal_files() - before, "the write in the archive", within=60)
-        await far.wait_row_count(2)
+        for row in (2, 3, 4):
+            await far.insert_row(row, finished=False)
+            await far.wait_row_count(row)
+        assert far.source_wal_files() == before, "the other site has replayed slices"
+
+        # Its own archive takes the unfinished segment neither for a whole one nor for damage.
+        status = away.instance.volume.archive
+        open_segment = await home.member.value("SELECT pg_walfile_name(pg_current_wal_lsn())")
+        assert open_segment not in far.replica_wal_files()
+        assert (status["error"], status["damaged"]) == ("", [])
+        assert not (away.member.paths.pgdata.parent / "damaged-wal").exists()
+        await far.insert_row(5)
+        await eventually(lambda: open_segment in far.replica_wal_files(), "its copy of the whole segment", within=90)
+
+        # A forced promotion gets the last slice first.
+        await far.insert_row(6, finished=False)
+        written = time.time()
+        await eventually(lambda: home.instance.volume.archive["complete_until"] > written, "a slice", within=40)
+        canary.cancel()
+        await home.crash()
+        away.configure_replica(enabled=False, forced=True)
+        await away.wait_primary()
+        assert await away.count() == 6
     finally:
         canary.cancel()
