@@ -24,6 +24,7 @@ import contextlib
 import json
 import os
 import time
+from datetime import datetime
 from typing import Any
 
 from bench.cluster.throughput import MEBIBYTE, operator_processes, usage
@@ -55,12 +56,16 @@ def memory(cluster: Cluster) -> dict[str, float]:
 
 
 def archive_a_write(cluster: Cluster) -> float:
-    """Commit, and return the seconds until that commit is in the store."""
+    """Commit, and return the seconds until the cluster's status states that the store has that commit."""
     database = cluster.database()
     started = time.monotonic()
-    segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'write', ''))")
-    query = "SELECT last_archived_wal >= $1 FROM pg_stat_archiver"
-    wait("the write in the archive", lambda: database.value(query, segment) or None, timeout=180, poll=1)
+    written = database.value("SELECT clock_timestamp() FROM pg_logical_emit_message(true, 'write', '')")
+
+    def is_stated() -> bool:
+        until = cluster.status().get("recoverableUntil")
+        return until is not None and datetime.fromisoformat(until) > written
+
+    wait("the write in the archive", is_stated, timeout=180, poll=1)
     return round(time.monotonic() - started, 1)
 
 

@@ -13,7 +13,7 @@ from typing import Literal
 ARCHIVE_DELAY = 60
 """The most that a working archive lags behind.
 
-The agent closes a segment within 45 s of a write, and the segment is then stored. See docs/backup/backups.md.
+Slices take 20 s. Where they fail, the agent closes the segment within 45 s of a write. See docs/backup/backups.md.
 """
 
 

@@ -103,8 +103,8 @@ to `on` without a restart.
 """
 
 # `archive_mode` is `always` so that a replica keeps each completed segment until it is archived, and the archive has no
-# gap after a failover. `archive_timeout` matters only on an idle cluster, because the agent closes a segment with
-# writes much earlier (`agent/volume/segment_switches.py`).
+# gap after a failover. `archive_timeout` bounds the number of slices of the open segment
+# (`backup/postgresql/wal_archive/open_segment.py`).
 #
 # The command is `/bin/true` because an empty one would retain WAL until the volume is full. That would happen in mode
 # `ready`, and between disabling archiving and the restart that turns `archive_mode` off.
