@@ -37,8 +37,8 @@ async def test_neither_idle_time_nor_writes_close_segments(tools, far, monkeypat
     home = far.home
     away = far.away
     monkeypatch.setattr(source_follower, "ARCHIVE_IDLE_LIMIT", 70 * SECOND)
-    run = os.path.relpath(home.member.paths.run, home.member.paths.pgdata)  # PostgreSQL runs the command in the latter.
-    command = f"{CLIENT} --socket {run}/archive.sock push %p %f"
+    # Relative to the data directory, so that each site reaches its own archiver.
+    command = f"{CLIENT} --socket ../../{home.member.paths.run.name}/archive.sock push %p %f"
     monkeypatch.setitem(settings._ARCHIVE["on"], "archive_command", command)
     monkeypatch.setitem(settings._ARCHIVE["on"], "autovacuum", "off")  # Its first rounds write to the new catalogs.
     home.instance.settings.applied = None
