@@ -26,7 +26,7 @@ Values = dict[str, float]
 JOB_LABEL = "matriarch.dev/job"
 PINNED_JOB_MIB = 128
 """A Job that is pinned to a node requests nothing, so that a full node cannot block it. A LimitRange restores this."""
-STORE_FOLDERS = ("wal", "physical", "manifests", "tombstones")
+STORE_FOLDERS = ("wal", "open", "physical", "manifests", "tombstones")
 
 
 class Probes:

@@ -99,7 +99,7 @@ def wait_condition(
 
 def wait_archived(cluster: Cluster, *, timeout: float = 240, poll: float = 1.0) -> None:
     """Wait until all commits so far are archived. A change of the LSN in the status would not prove that."""
-    # This is a write, without which an idle cluster would keep its segment open.
+    # This is a write, without which an idle cluster would store no WAL.
     written = parse_lsn(str(cluster.database().value("SELECT pg_logical_emit_message(true, 'test', '')::text")))
 
     def stored() -> bool | None:

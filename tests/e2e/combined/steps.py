@@ -168,7 +168,7 @@ def _warnings(shop: Shop) -> dict[str, str]:
 
 
 def _archive_now(cluster: Cluster) -> None:
-    """End the WAL segment, which otherwise takes a minute, and wait until it is archived."""
+    """End the WAL segment, and wait until it is archived."""
     shell = PodShell(cluster, cluster.primary)
     segment = shell.sql("SELECT pg_walfile_name(pg_logical_emit_message(true, 'test', ''))")
     shell.sql("SELECT pg_switch_wal()")

@@ -9,6 +9,7 @@ import pytest
 
 from dev.clients.kubectl import condition, has_condition, wait
 from dev.clients.product import Cluster, one_shot, resource
+from tests.e2e.inside import wait_archived
 from tests.e2e.topology.members import TABLE, TIMEOUT, ids, make_cluster, migrate, run
 from tests.topology.citus.bank import IMAGE_VARIABLE
 
@@ -49,13 +50,6 @@ def back_up(cluster, **spec):
     backup = resource("Backup", "first", {"cluster": "shop"})
     backup["metadata"]["labels"] = {"matriarch.dev/schedule": "rare"}
     assert "warnings" not in one_shot(cluster.kubectl, backup, cluster.namespace, timeout=TIMEOUT)["status"]
-
-
-def wait_until_archived(member):
-    database = member.database()
-    segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'test', ''))")
-    query = f"SELECT last_archived_wal >= '{segment}' FROM pg_stat_archiver"
-    wait(f"{segment} in the archive", lambda: database.value(query) or None, timeout=TIMEOUT, poll=1)
 
 
 def wait_for_point(cluster):
@@ -110,7 +104,7 @@ def test_a_shard_is_lost_and_then_the_namespace(request, make_cluster, restore_e
     assert condition(live.get(), "ObjectivesMet")["reason"] == "RpoMissed"
     back_up(live, **schedule)
     insert(live, range(40))
-    wait_until_archived(Cluster(live.kubectl, live.namespace, "shop-s2"))
+    wait_archived(Cluster(live.kubectl, live.namespace, "shop-s2"), timeout=TIMEOUT)
     assert condition(live.get(), "ObjectivesMet")["reason"] == "NotDrilled"
     if engine == "citus":
         drilled = matriarch(live, "drill", "rare")
@@ -150,7 +144,7 @@ def test_writers_are_drilled_and_come_back_with_their_archived_writes(make_clust
         show=live.describe,
     )
     assert live.status()["objectives"]["measuredRpoSeconds"] <= 300
-    wait_until_archived(writers[0])
+    wait_archived(writers[0], timeout=TIMEOUT)
     copy = restore_elsewhere(live)
     assert ids(Cluster(copy.kubectl, copy.namespace, "shop-w2")) == list(range(40))
 

@@ -14,6 +14,7 @@ import yaml
 from dev.applications.prisma_shop import SHOP, PrismaShop
 from dev.clients.kubectl import has_condition, wait
 from dev.clients.product import Cluster, Database, s3_store
+from tests.e2e.inside import wait_archived
 from tests.e2e.migration_resource.shop import Shop, step_names
 from tests.e2e.operations import idle_deployment, maintenance_window, run_maintain
 
@@ -188,10 +189,7 @@ def failover(shop):
 
 
 def loss_of_the_namespace(shop):
-    database = shop.cluster.database()
-    last_segment = database.value("SELECT pg_walfile_name(pg_logical_emit_message(true, 'test', ''))")
-    archived = "SELECT last_archived_wal >= $1 FROM pg_stat_archiver"
-    wait("the last write in the archive", lambda: database.value(archived, last_segment), timeout=TIMEOUT, poll=2)
+    wait_archived(shop.cluster, timeout=TIMEOUT, poll=2)
     shop.kubectl.delete("namespace", shop.namespace, timeout=TIMEOUT)
     shop.kubectl.run("create", "namespace", shop.namespace)
     shop.apply()

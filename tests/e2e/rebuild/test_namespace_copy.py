@@ -168,5 +168,11 @@ def test_copy_leaves_the_original_alone(original, copy, kubectl, operator, nodes
     keys = stored_keys(nodes, original)
     assert keys >= keys_before
     # The original's own archiver and maintenance Job continue. The copy has another timeline and UID.
-    own = ("/wal/00000001/", "/idle/", "/expire/wal.json", f"/tended/{original.get()['metadata']['uid']}")
+    own = (
+        "/wal/00000001/",
+        "/open/00000001/",
+        "/idle/",
+        "/expire/wal.json",
+        f"/tended/{original.get()['metadata']['uid']}",
+    )
     assert [key for key in keys - keys_before if not any(part in key for part in own)] == []

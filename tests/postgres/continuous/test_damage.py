@@ -20,6 +20,7 @@ def archive_note(project, number):
     """Return the file of the segment that has its commit."""
     insert = f"INSERT INTO note VALUES ({number}) RETURNING pg_walfile_name(pg_current_wal_insert_lsn())"
     (segment,) = project.server.sql(insert)
+    project.server.sql("SELECT pg_switch_wal()")
     project.await_archived()
     return project.store_path / "wal" / segment[:8] / f"{segment}.zst.enc"
 

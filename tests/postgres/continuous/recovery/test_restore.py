@@ -277,7 +277,7 @@ def test_segments_of_an_unfinished_transaction_do_not_move_the_recovery_point(ne
     project.await_archived(archived)
     serve.stop()
     # The commit stays in the open segment, while the full ones before it are archived.
-    without_switches = "archiver._Connection._is_switch_due = lambda _: False"
+    without_switches = "archiver._Connection._is_switch_due = archiver._Connection._is_slice_due = lambda _: False"
     serve = project.serve(patch=without_switches)
     segments = len(read_listing(project.store()).segments)
     committed = server.sql("""

@@ -334,7 +334,7 @@ class Archiver:
             stored=self._count,
             stored_bytes=self._bytes,
             last_name=last.text if last is not None else "",
-            last_lsn=format_lsn(last.end) if last is not None and last.holds_wal else "",
+            last_lsn=format_lsn(self._open_archiver.end_after(last)) if last is not None else "",
             last_at=self._last_at,
             complete_until=self._complete_until,
             pending=len(open_files),

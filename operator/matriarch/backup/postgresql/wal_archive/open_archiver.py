@@ -10,7 +10,7 @@ from datetime import datetime
 
 from matriarch.backup.postgresql.wal_archive.flushed_wal import find_new_wal, page_floor
 from matriarch.backup.postgresql.wal_archive.idle_record import write_idle_record
-from matriarch.backup.postgresql.wal_archive.names import WalName
+from matriarch.backup.postgresql.wal_archive.names import WalName, following
 from matriarch.backup.postgresql.wal_archive.open_segment import SliceWriter
 from matriarch.backup.postgresql.wal_archive.wal_directory import WalDirectory
 from matriarch.backup.postgresql.wal_archive.wal_repository import WalRepository
@@ -31,6 +31,11 @@ class OpenArchiver:
     def __init__(self, folder: WalDirectory) -> None:
         self._folder = folder
         self._writer: SliceWriter | None = None
+
+    def end_after(self, last: WalName) -> int:
+        """Return the LSN at which the archive ends, given its last whole segment."""
+        writer = self._writer
+        return writer.end if writer is not None and writer.segment in following(last, 1) else last.end
 
     def store(self, repository: WalRepository, segment: WalName, end: int, *, even_idle: bool) -> datetime | None:
         """Archive the segment up to the LSN `end`, and return the time up to which that has every commit. This blocks.

@@ -29,7 +29,7 @@ class ArchiverReport:
     stored: int = 0  # Files since the archiver started.
     stored_bytes: int = 0  # Total size of the uploaded objects.
     last_name: str = ""  # The newest stored segment.
-    last_lsn: str = ""  # The end of that segment.
+    last_lsn: str = ""  # The end of that segment, or of the slices after it.
     last_at: float | None = None
     complete_until: float | None = None  # On the primary: no write before this time is in a later segment.
     pending: int = 0  # Files that are ready for archiving and not stored yet.
