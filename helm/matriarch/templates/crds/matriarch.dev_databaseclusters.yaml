@@ -5147,7 +5147,7 @@ spec:
                       maxLength: 64
                       type: string
                     lastLsn:
-                      description: End of that segment.
+                      description: 'End of the archived WAL: that segment, and the slices of the next.'
                       maxLength: 32
                       type: string
                     lastStoredAt:

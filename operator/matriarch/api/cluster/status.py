@@ -319,7 +319,7 @@ class WalArchiveStatus(Model):
     last_segment: Annotated[str, Field(max_length=64)] | None = None
     """The newest segment archived since the archiver started."""
     last_lsn: Annotated[str, Field(max_length=32)] | None = None
-    """End of that segment."""
+    """End of the archived WAL: that segment, and the slices of the next."""
     last_stored_at: Time | None = None
     pending: Int64 | None = None
     """Completed files waiting to be archived."""
