@@ -3,11 +3,25 @@
 import shutil
 import subprocess
 
+from dev.servers import s3
 from matriarch.backup.postgresql.wal_archive.listing import read_listing
 from matriarch.backup.postgresql.wal_archive.pipe_server import shell_command
 from tests.postgres.continuous.machine import eventually
+from tests.support.project import bucket_settings
 
 OPEN_SEGMENT = "SELECT pg_walfile_name(pg_current_wal_insert_lsn())"
+# The tests' S3 server has no limit on an object's versions. This is the response of one that has.
+REFUSES_IDLE_RECORD = """
+from botocore.client import BaseClient
+from botocore.exceptions import ClientError
+call = BaseClient._make_api_call
+def limited(client, operation, arguments):
+    if operation == "PutObject" and "/idle/" in arguments["Key"]:
+        response = {"Error": {"Code": "MaxVersionsExceeded"}, "ResponseMetadata": {"HTTPStatusCode": 400}}
+        raise ClientError(response, operation)
+    return call(client, operation, arguments)
+BaseClient._make_api_call = limited
+"""
 
 
 def archiving(project, patch=""):
@@ -78,3 +92,16 @@ def test_server_that_was_reverted_within_the_open_segment_gets_a_new_generation(
     serve.await_event("BaseBackupComplete")
     project.run("restore", "--yes", "--target-time", abandoned)
     assert server.notes() == [1, 2]
+
+
+def test_refused_idle_record_is_reported_while_commits_are_still_archived(new_server, new_project, folder):
+    server = new_server(15)
+    with s3.temporary(folder / "s3") as bucket:
+        bucket.make_bucket("backups")
+        project = new_project(server, **bucket_settings(bucket))
+        serve = project.serve(patch=REFUSES_IDLE_RECORD)
+        serve.await_event("BaseBackupComplete")
+        serve.await_event("ContinuousBackupFailed")
+        for number in (1, 2):
+            project.await_archived(server.add_note(number), project.bucket())
+        serve.kill()

@@ -94,6 +94,7 @@ class _Progress:
     upload_failure: Failure | None = None
     base_failure: Failure | None = None
     read_failure: Failure | None = None  # of the last proof
+    record_failure: Failure | None = None  # of the idle record
     unsent: Segment | None = None  # A restart of the server may remove its own copy.
     switched_at: float = float("-inf")  # when a segment was last closed, by the monotonic clock
     retention_at: float = float("-inf")
@@ -113,7 +114,7 @@ class ServerArchiver:
     @property
     def state(self) -> ContinuousState:
         progress = self._progress
-        failure = progress.upload_failure or progress.base_failure or progress.read_failure
+        failure = progress.upload_failure or progress.base_failure or progress.read_failure or progress.record_failure
         return ContinuousState(None if progress.read_failure else progress.recovery_point, failure)
 
     async def run(self) -> None:
@@ -376,12 +377,21 @@ class _Connection:
             self._skip_gap(copier, error)
         self._follow_tablespaces(copier)
         if self._is_record_due(copier):
-            self._advance_to(await copier.record())
-            self._recorded = (copier.archived, time.monotonic())
+            await self._record(copier)
         if self._is_slice_due(copier):
             started = time.monotonic()
             self._advance_to(await self._slicer_of(copier).copy(self._coverage.latest))
             self._sliced_at = started
+
+    async def _record(self, copier: SegmentCopier) -> None:
+        """A store may refuse only further versions of that one object, which must not keep commits out of it."""
+        try:
+            self._advance_to(await copier.record())
+        except Refused as error:
+            self._progress.record_failure = Failure.of(error)
+        else:
+            self._progress.record_failure = None
+        self._recorded = (copier.archived, time.monotonic())
 
     def _advance_to(self, until: datetime | None) -> None:
         if until is not None and self._has_base:  # An inspection may have found a loss meanwhile.
