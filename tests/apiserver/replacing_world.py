@@ -57,6 +57,8 @@ class FakeAgents(AgentClient):
             raise Unavailable(f"{instance} did not answer")
         return self.answers[instance]
 
+    poll = status
+
     async def end_segment(
         self, credentials: AgentCredentials, instance: str, ip: str, *, limit: float = 5.0
     ) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 from datetime import timedelta
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -207,3 +208,12 @@ async def test_operator_upgrade_starts_no_check(world: World) -> None:
     cluster = await let_change_settle(world)
     assert cluster["status"]["backup"]["stores"][0]["revision"] == revision
     assert await running_checks(world) == []
+
+
+async def test_the_poll_of_an_unchanged_store_takes_few_requests(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It runs twice a minute, and is most of what an idle cluster with backups costs."""
+    await create_checked_cluster(world, "physical")
+    await poll(world)
+    monkeypatch.setattr(world.kube, "_send", send := Mock(wraps=world.kube._send))
+    await world.reconcile_backups("orders")
+    assert 0 < send.call_count <= 10, [call.args for call in send.call_args_list]

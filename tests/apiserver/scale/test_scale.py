@@ -1,4 +1,4 @@
-"""Health checks in place of full reconciles, as a controller with many clusters runs them, and the benchmark."""
+"""Health checks in place of full reconciles, for one cluster and for many, and the benchmark."""
 
 from __future__ import annotations
 
@@ -7,16 +7,20 @@ import json
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from bench.scale.copies import read_namespace
 from bench.scale.fleet import Fleet, SimulatedCluster
 from dev.host import PROJECT
-from matriarch.controller.cluster import status
+from matriarch.controller import queue as work_queue
+from matriarch.controller.backup import reconcile as backup_reconcile
+from matriarch.controller.cluster import health_check, status
 from matriarch.controller.cluster.health_check import KIND, check_health
 from matriarch.controller.env import Env
 from matriarch.controller.metrics.cluster import cluster_gauges
@@ -26,7 +30,7 @@ from matriarch.controller.reconcile import run_health_checks, run_one
 from matriarch.kube.client import Kube, Object
 from tests.apiserver.cluster_world import ClusterWorld, cluster_world
 
-__all__ = ["cluster_world"]
+__all__ = ["backup_reconcile", "cluster_world"]
 
 
 @pytest.fixture
@@ -161,6 +165,25 @@ async def test_progress_never_overwrites_a_newer_status(world: ClusterWorld, mon
     assert await asyncio.wait_for(world.env.queue.get(), 1) == world.key
 
 
+@pytest.mark.usefixtures("agents")
+@pytest.mark.parametrize("can_read_store", [True, False])
+async def test_a_health_check_states_the_same_recovery_point_as_a_reconcile(
+    world: ClusterWorld, monkeypatch: pytest.MonkeyPatch, *, can_read_store: bool
+) -> None:
+    """The point depends on the part of the status that the backup reconciler owns."""
+    start = "2026-01-01T00:00:00Z"
+    window = {"since": start, "until": "2026-01-02T00:00:00Z", "store": "s3", "place": "s3://backups"}
+    monkeypatch.setattr(status.recoverable, "next_window", lambda *_: None if can_read_store else window)
+    store = {"name": "s3"} if can_read_store else {"name": "s3", "accessError": "denied"}
+    backup = {"coveredUntil": start, "store": "s3", "stores": [store]}
+    await world.kube.patch(*world.key, {"status": {"backup": backup}}, subresource="status")
+    await world.reconcile(2)
+    expected = start if can_read_store else None
+    assert (await world.status()).get("recoverableUntil") == expected
+    advance_clock(monkeypatch, 301)
+    assert (await reported_status(world)).get("recoverableUntil") == expected
+
+
 async def test_a_stuck_cluster_backs_off_until_time_changes_its_status(
     world: ClusterWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -176,6 +199,66 @@ async def test_a_stuck_cluster_backs_off_until_time_changes_its_status(
     assert await run_health_check(world) == "orders"
     await world.reconcile()
     assert await world.condition("Stalled") is not None
+
+
+class Controller:
+    """Runs the queues of a controller with this one cluster, on a clock that the test advances."""
+
+    def __init__(self, world: ClusterWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.env = world.env
+        self.elapsed = 0
+        self.requests: Counter[str] = Counter()
+        send = world.kube._send
+
+        def count(method: str, path: str, **rest: object) -> object:
+            self.requests[f"{method} {path}"] += 1
+            return send(method, path, **rest)
+
+        began = time.monotonic()
+        today = datetime.now(UTC)
+        for module in (work_queue, health_check):
+            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: began + self.elapsed))
+        monkeypatch.setattr(Env, "now", lambda _: today + timedelta(seconds=self.elapsed))
+        monkeypatch.setattr(world.kube, "_send", count)
+        self.env.settled.clear()
+        self.env.queue.add(world.key)
+
+    async def run(self, seconds: int) -> None:
+        for _ in range(seconds):
+            self.elapsed += 1
+            for queue in (self.env.health_checks, self.env.queue):
+                queue._fire()
+                while queue.waiting:
+                    await run_one(await queue.get(), self.env, queue)
+
+
+@pytest.mark.usefixtures("agents")
+async def test_the_only_cluster_costs_few_requests_while_idle(
+    world: ClusterWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    controller = Controller(world, monkeypatch)
+    await controller.run(60)
+    controller.requests.clear()
+    await controller.run(600)
+    assert (await world.status())["phase"] == "Ready"
+    assert 0 < controller.requests.total() / 10 <= 30, controller.requests
+
+
+async def test_a_fault_without_an_event_is_reported_within_one_interval(
+    world: ClusterWorld, agents: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    controller = Controller(world, monkeypatch)
+    await controller.run(60)
+    for overrides, healthy in (({"orders-1": {"door": "closed"}}, "False"), ({}, "True")):
+        agents.overrides = overrides
+        await controller.run(11)
+        assert (await world.condition("Available"))["status"] == healthy
+
+
+async def test_a_cluster_that_is_not_ready_reads_its_objects_in_every_interval(world: ClusterWorld) -> None:
+    """It may wait for something that raises no event, such as a Secret or a quota."""
+    world.env.settled.clear()
+    assert 0 < await world.reconcile() <= 10
 
 
 def test_the_benchmark_runs(tmp_path: Path) -> None:

@@ -36,7 +36,7 @@ class HungAgents:
         self.requests = 0
         self.released = asyncio.Event()
 
-    async def status(self, *_: object, **__: object) -> dict[str, Any]:
+    async def poll(self, *_: object, **__: object) -> dict[str, Any]:
         self.requests += 1
         await self.released.wait()
         return {}

@@ -32,7 +32,7 @@ from matriarch.decide.objects import Manifest, labels_of, parse_time, status_of
 from matriarch.decide.restore.live import is_live
 from matriarch.decide.restore.safety_backups import safety_backups
 from matriarch.decide.waits import STALL_TIMEOUT
-from matriarch.kube.client import Object
+from matriarch.kube.client import Kube, Object
 from matriarch.kube.errors import Forbidden, Invalid
 from matriarch.kube.listing import backups_of, list_if_installed
 from matriarch.repository import names
@@ -75,9 +75,16 @@ class BackupContext:
     """Whether a Restore of tables or an undo is running. It may read archived WAL."""
     records: tuple[BackupRecord, ...] = field(init=False)
     """The same Backups as `backups`, parsed."""
+    _secrets: dict[str, Object] = field(init=False, default_factory=dict, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "records", tuple(parse_backups(self.backups)))
+
+    async def read_secret(self, kube: Kube, name: str) -> Object | None:
+        """Return a Secret, which several checks of one reconcile share. A missing one may be generated meanwhile."""
+        if name not in self._secrets and (secret := await kube.get("Secret", self.namespace, name)) is not None:
+            self._secrets[name] = secret
+        return self._secrets.get(name)
 
     @property
     def is_sqlite(self) -> bool:

@@ -57,11 +57,10 @@ def needs(backups: Iterable[Object]) -> list[KeyDependency]:
     return dependencies
 
 
-async def existing_secrets(kube: Kube, namespace: str, needed: Iterable[KeyDependency]) -> frozenset[str]:
-    """Return the names of the needed Secrets that exist, are not empty and are not being deleted."""
+def usable_secrets(secrets: Mapping[str, Object | None]) -> frozenset[str]:
+    """Return the names of the Secrets that exist, are not empty and are not being deleted."""
     existing = set()
-    for name in {need.secret for need in needed}:
-        secret = await kube.get("Secret", namespace, name)
+    for name, secret in secrets.items():
         if secret is not None and secret.get("data") and not secret["metadata"].get("deletionTimestamp"):
             existing.add(name)
     return frozenset(existing)

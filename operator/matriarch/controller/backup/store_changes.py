@@ -23,7 +23,7 @@ async def with_changes(
     env: Env, context: BackupContext, location: StoreLocation, entry: dict[str, Any], backups: Iterable[Backup]
 ) -> dict[str, Any]:
     """Return the store's status entry with its present `revision`, and with `changedAt` if that needs a check."""
-    secrets = {name: await env.kube.get("Secret", context.namespace, name) for name in _secret_names(location, backups)}
+    secrets = {name: await context.read_secret(env.kube, name) for name in _secret_names(location, backups)}
     inputs = {
         "store": location.store.model_dump(mode="json", by_alias=True, exclude_none=True),
         "key": location.key.model_dump(exclude_none=True) if location.key is not None else None,

@@ -41,7 +41,7 @@ async def read_store_keys(env: Env, context: BackupContext) -> Keys:
         if (ref := location.key) is None:
             store_keys.append(StoreKey(store.name, None))
             continue
-        secret = await env.kube.get("Secret", context.namespace, ref.name)
+        secret = await context.read_secret(env.kube, ref.name)
         if fingerprint := encryption_key.fingerprint(secret, ref.key):
             ids[store.name] = fingerprint
 
@@ -69,7 +69,8 @@ async def missing_key_condition(
     `stores` holds the entries for `status.backup.stores`, as the maintenance Jobs reported them.
     """
     needed = encryption_key.needs(context.backups)
-    existing = await encryption_key.existing_secrets(env.kube, context.namespace, needed)
+    secrets = {name: await context.read_secret(env.kube, name) for name in {need.secret for need in needed}}
+    existing = encryption_key.usable_secrets(secrets)
     missing_secret = encryption.check_key_secrets(needed, existing)
     backups_by_key = Counter[str]()
     for store in stores:

@@ -83,7 +83,6 @@ LISTED = (
     "PodDisruptionBudget",
     "Deployment",
 )
-_FEW_CLUSTERS = 20  # with more, reconciles share the connections of the health checks to save TLS handshakes
 
 
 async def resource_of(key: Key, env: Env) -> Object | None:
@@ -302,11 +301,10 @@ async def _query_agents(view: ClusterView, env: Env) -> dict[str, Mapping[str, A
         return {}
     limit = view.blueprint.defaults.health_timeout_milliseconds / 1000
     targets = agent_addresses(view)
-    request_status = env.agents.poll if len(env.settled) > _FEW_CLUSTERS else env.agents.status
 
     async def query_agent(instance: str, ip: str) -> Mapping[str, Any] | None:
         try:
-            return await request_status(credentials, instance, ip, limit=limit)
+            return await env.agents.poll(credentials, instance, ip, limit=limit)
         except MatriarchError:
             return None  # the missing response is itself a fact for the plan
 

@@ -1,14 +1,15 @@
 """Check the health of a settled cluster without reading from the API server.
 
-A full reconcile sends about twenty requests, so one for each cluster in each health check interval is affordable for
-only a few dozen clusters. With more, a cluster whose plan has no actions is *settled*, whether it is ready or stuck. A
-health check then polls its agents, and decides again with their answers, the current time and the remembered objects.
+A full reconcile sends about twenty requests, which is too many for each health check interval. A cluster whose plan has
+no actions is therefore *settled*. A health check then polls its agents, and decides again with their answers, the
+current time and the remembered objects.
 
 While a healthy cluster's answers differ only in WAL positions, the decision is repeated only once in a sync interval.
 
 A health check never acts and never calls the API server. When WAL positions and lag are due in the status, it queues
 their write. Any other result queues a full reconcile at once, as does every watch event. Full reconciles also continue
-at a low rate, for changes that raise no event.
+at a low rate, for changes that raise no event. A cluster that is not ready may be waiting for such a change, so it gets
+them as often as the number of clusters allows.
 """
 
 from __future__ import annotations
@@ -46,8 +47,8 @@ from matriarch.kube.errors import ApiError
 
 KIND = "HealthCheck"
 PROGRESS = "Progress"
-FULL_RECONCILES_PER_SECOND = 2.0  # clusters settle only if full reconciles would be more frequent than this
 SECONDS_PER_CLUSTER = 2.0  # between two periodic full reconciles, for all settled clusters together
+READY_INTERVAL = 300.0  # seconds between two full reconciles of a ready cluster, however few there are
 MAX_INTERVAL = 1800.0  # seconds between two full reconciles of a cluster, however many there are
 OWN_CERTIFICATE_INTERVAL = 60.0  # seconds between full reconciles with `spec.tls`, whose Secret is not watched
 GIVEN_PASSWORD_INTERVAL = 60.0  # the same with `spec.passwords`
@@ -63,9 +64,11 @@ def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: 
 
     Return the seconds until the next full reconcile.
     """
-    if requeue is None or len(env.settled) <= requeue * FULL_RECONCILES_PER_SECOND:
-        return requeue
+    if requeue is None:
+        return None
     interval = min(len(env.settled) * SECONDS_PER_CLUSTER, MAX_INTERVAL)
+    if plan.verdict.readiness is Readiness.READY:
+        interval = max(interval, READY_INTERVAL)
     if view.certificate_condition is not None or view.server_certificate != ServerCertificate():
         interval = min(interval, OWN_CERTIFICATE_INTERVAL)
     if view.blueprint.cluster.password_sources:
@@ -78,7 +81,7 @@ def settle(key: Key, view: ClusterView, plan: Plan, requeue: float | None, env: 
     credentials = status_credentials(view)
     env.settled[key] = SettledCluster(
         view=_trimmed_view(view, own_status),
-        resource=_with_status(view.resource, own_status),
+        resource=_trimmed_resource(view.resource),
         credentials=credentials,
         addresses=agent_addresses(view) if credentials is not None else {},
         gathered=_gathered(view.answers),
@@ -144,7 +147,7 @@ async def check_health(check: Key, env: Env) -> float | None:
         settled.decided_at = view.now
         METRICS.progress[key.namespace, key.name] = _progress_gauges(view, desired)
         # The last write followed its own decision, so it is always a little less than a whole interval ago.
-        if status.is_progress_due(view, view.resource["status"], desired, env, early=interval / 2):
+        if status.is_progress_due(view, status.own_fields(view.resource["status"]), desired, env, early=interval / 2):
             env.queue.add(key._replace(kind=PROGRESS), urgent=False)
     if settled.view.blueprint.cluster.spec.backup is not None:
         env.queue.add_after(key._replace(kind=OF_CLUSTER), CHECK_INTERVAL)
@@ -169,7 +172,7 @@ async def report_progress(report: Key, env: Env) -> None:
     if written is None:  # the resource has changed or is deleted, or the API server is unavailable
         env.queue.add(key, urgent=False)
     else:
-        settled.resource = _with_status(written, desired)
+        settled.resource = _trimmed_resource(written)
 
 
 def _decide_again(
@@ -179,7 +182,7 @@ def _decide_again(
     view = _updated_view(key, settled, answers, env)
     plan = _plan(view)
     held_until = view.facts.restarts_held_until
-    before = view.resource["status"]
+    before = status.own_fields(view.resource["status"])
     desired = status.desired_status(view, plan.verdict, plan.memory)
     window_opened = held_until is not None and held_until <= view.now
     if plan.actions or window_opened or _gathered(answers) != settled.gathered or status.has_changed(before, desired):
@@ -240,13 +243,16 @@ def _gathered(answers: Mapping[str, Mapping[str, Any]]) -> dict[str, list[Any]]:
     return {instance: [response.get(name) for name in _GATHERED] for instance, response in answers.items()}
 
 
-def _with_status(resource: Object, own_status: Object) -> str:
-    """Return the parts of the resource that are needed to compute and write its status."""
+def _trimmed_resource(resource: Object) -> str:
+    """Return the parts of the resource that are needed to compute and write its status.
+
+    That includes the fields of other reconcilers, because the recovery point depends on what they report of backups.
+    """
     metadata = {name: resource["metadata"][name] for name in ("namespace", "name", "generation", "resourceVersion")}
     trimmed = {
         "apiVersion": resource["apiVersion"],
         "kind": resource["kind"],
         "metadata": metadata,
-        "status": own_status,
+        "status": resource.get("status") or {},
     }
     return json.dumps(trimmed, separators=(",", ":"))

@@ -71,7 +71,7 @@ class SettledCluster:
     """What the health checks of a cluster remember from its last full reconcile. See `health_check.py`."""
 
     view: ClusterView  # without the Kubernetes objects
-    resource: str  # its identity and own status as JSON, which takes a fifth of the memory
+    resource: str  # its identity and status as JSON, which takes a fifth of the memory
     credentials: AgentCredentials | None
     addresses: Mapping[str, str]  # of the running Pods
     gathered: Mapping[str, list[Any]]  # the parts of each agent's status on which other facts depend
