@@ -1,4 +1,7 @@
-"""Fixtures that run the image's PgBouncer and its gate in front of two real servers, through a fake Service."""
+"""Fixtures that run the image's PgBouncer and its gate in front of two real servers and a fake Service.
+
+The pooler connects through that Service until a test gives its gate an endpoint.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +18,14 @@ import pytest
 
 from matriarch.agent.pooler.console import Console
 from matriarch.agent.pooler.gate import Gate
-from matriarch.agent.pooler.primary import connect_to_primary
-from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
+from matriarch.agent.pooler.primary import Sentinel, connect_to_primary
+from matriarch.agent.pooler.resolver import Resolver
+from matriarch.decide.instance.write_endpoint import WriteEndpoint
+from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render, with_resolver
 from tests.postgres.pgbox import Box, Member, eventually, wait_streaming
+
+SERVICE_NAME = "orders-rw.test.svc"
+SERVICE_ADDRESS = "127.0.0.50"
 
 
 class Service:
@@ -30,9 +38,9 @@ class Service:
         self._server: asyncio.Server | None = None
         self._work: set[asyncio.Task[None]] = set()
 
-    async def start(self, address: str = "127.0.0.1", port: int = 0) -> None:
-        self._server = await asyncio.start_server(self._serve, address, port)
-        self.port = self._server.sockets[0].getsockname()[1]
+    async def start(self, port: int) -> None:
+        self._server = await asyncio.start_server(self._serve, SERVICE_ADDRESS, port)
+        self.port = port
 
     async def close(self) -> None:
         assert self._server is not None
@@ -76,6 +84,10 @@ async def _pump(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> N
             await target.drain()
 
 
+def endpoint(member: Member, epoch: int) -> WriteEndpoint:
+    return WriteEndpoint(member.instance, member.address, epoch)
+
+
 @dataclass
 class Pooler:
     """PgBouncer with its gate, as in its Pod."""
@@ -112,7 +124,7 @@ def write_settings(
     **options: dict[str, str],
 ) -> Path:
     pool = Pool(
-        host="127.0.0.1",
+        host=SERVICE_NAME if isinstance(service, Service) else "127.0.0.1",
         mode=mode,
         minimum=min(2, size),
         maximum=size,
@@ -126,15 +138,17 @@ def write_settings(
     )
     text = render(pool, socket_dir=str(folder), tls_folder=str(folder))
     text = text.replace("port=5432", f"port={service.port}").replace("listen_port = 5432", f"listen_port = {port}")
+    if isinstance(service, Service):
+        text = with_resolver(text, str(folder / "resolv.conf"))
     settings = folder / "pgbouncer.ini"
     settings.write_text(text.replace("listen_addr = *", "listen_addr = 127.0.0.1"))
     return settings
 
 
 @pytest.fixture
-async def service() -> AsyncIterator[Service]:
+async def service(box: Box) -> AsyncIterator[Service]:
     service = Service()
-    await service.start()
+    await service.start(box.port)
     yield service
     await service.close()
 
@@ -162,10 +176,17 @@ async def pooler(
         probe.bind(("127.0.0.1", 0))
         port = probe.getsockname()[1]
     settings = write_settings(folder, port, service, getattr(request, "param", "transaction"))
+
+    async def connect(address: str | None, seconds: float) -> Sentinel:
+        address = address or SERVICE_ADDRESS
+        return await connect_to_primary(SERVICE_NAME, folder, seconds, address=address, port=box.port)
+
+    path = folder / f".s.PGSQL.{port}"
+    gate = Gate(path, connect)
+    resolver = Resolver(SERVICE_ADDRESS, gate.primary_address)
+    await resolver.start(folder / "resolv.conf")
     with (folder / "log").open("wb") as log:
         program = subprocess.Popen([box.bin / "pgbouncer", settings], stdout=log, stderr=log)  # noqa: ASYNC220 - ended below
-    path = folder / f".s.PGSQL.{port}"
-    gate = Gate(path, lambda seconds: connect_to_primary("127.0.0.1", folder, seconds, port=service.port))
     pooler = Pooler(folder, port, program, gate, Console(path))
     await eventually(path.exists, "PgBouncer listens")
     pooler.keeper = asyncio.create_task(gate.run())
@@ -176,6 +197,7 @@ async def pooler(
     for client in pooler.clients:
         client.terminate()
     await gate.close()
+    resolver.close()
     pooler.console.close()
     pooler.program.kill()
     pooler.program.wait()

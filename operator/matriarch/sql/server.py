@@ -18,6 +18,7 @@ import asyncpg
 
 from matriarch.common.error_text import safe_error_text
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.common.fixed_host import FixedHostContext
 from matriarch.common.reasons import Reason
 from matriarch.postgres.conninfo import render_conninfo
 from matriarch.postgres.server_spec import Prefer, ServerSpec
@@ -250,25 +251,9 @@ class Server:
         return environment
 
 
-class _FixedHostContext(ssl.SSLContext):
-    """An SSL context that verifies the certificate against `name`, whatever address the connection uses."""
-
-    name = ""
-
-    def wrap_bio(
-        self,
-        incoming: ssl.MemoryBIO,
-        outgoing: ssl.MemoryBIO,
-        server_side: bool = False,
-        server_hostname: str | bytes | None = None,
-        session: ssl.SSLSession | None = None,
-    ) -> ssl.SSLObject:
-        return super().wrap_bio(incoming, outgoing, server_side, self.name or server_hostname, session)
-
-
 def _verify_full_context(settings: Mapping[str, str]) -> ssl.SSLContext:
     """Build an SSL context that behaves like libpq with `host`, `hostaddr` and verify-full. Raises OSError."""
-    context = _FixedHostContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = FixedHostContext(ssl.PROTOCOL_TLS_CLIENT)
     context.name = settings["host"]
     context.load_verify_locations(settings["sslrootcert"])
     context.load_cert_chain(settings["sslcert"], settings["sslkey"])

@@ -1,7 +1,11 @@
-"""No client of the write Service reaches a standby while kube-proxy applies changes ten seconds late."""
+"""No client of the write Service reaches a standby while kube-proxy applies changes ten seconds late.
+
+Pooled clients do not wait for it.
+"""
 
 from __future__ import annotations
 
+import itertools
 import os
 import signal
 
@@ -10,7 +14,7 @@ from dev.clients.kubectl import Kubectl, wait
 from dev.clients.product import Cluster, Database
 from dev.clusters.cluster import Nodes
 from tests.e2e.operations import endpoint_addresses, pick_replica
-from tests.e2e.slow_proxy import PoolClient, slow_proxy
+from tests.e2e.slow_proxy import PERIOD, PoolClient, slow_proxy
 
 
 def kill_postmaster(cluster: Cluster) -> None:
@@ -54,3 +58,5 @@ def test_pools_write_again_after_each_change_of_primary(kubectl: Kubectl, nodes:
         print(client.errors)
         assert client.read_only_errors == 0
         assert client.lost() == []
+    gaps = [b.acknowledged_at - a.acknowledged_at for a, b in itertools.pairwise(pooled.acknowledged)]
+    assert max(gaps) < PERIOD / 2

@@ -82,7 +82,7 @@ async def pooler_pod(server, route=None, **settings):
         process = await asyncio.create_subprocess_exec(program, forwarding.settings, stderr=log)
         stack.push_async_callback(process.wait)
         stack.callback(process.kill)
-        gate = Gate(path, primary)
+        gate = Gate(path, lambda _, seconds: primary(seconds))
         control = Control("orders", gate, forwarding, Tls(folder), lambda: True)
         for part in (forwarding, gate, control):
             stack.push_async_callback(part.close)

@@ -10,6 +10,7 @@ import pytest
 
 from matriarch.agent.pooler import forwarding
 from matriarch.common.errors import Refused, Unavailable
+from matriarch.decide.instance.write_endpoint import WriteEndpoint
 from matriarch.jobs.import_spec import PoolerPod
 from matriarch.online_import.worker import poolers
 from matriarch.online_import.worker.access import SideAccess
@@ -88,7 +89,9 @@ async def test_a_pooler_follows_the_live_side_without_the_worker(target, route, 
     async with pooler_pod(target, route) as pod:
         client = await pod.connect()
         async with client.transaction():  # a failover of the closed side ends no forwarded transaction
-            await pod.gate.endpoints_changed(["127.0.0.2"])
+            await pod.gate.set_endpoint(WriteEndpoint("orders-1", "127.0.0.1", epoch=1))
+            await pod.gate.set_endpoint(WriteEndpoint("orders-2", "127.0.0.2", epoch=2))
+            assert pod.gate.held
             assert await client.fetchval(WHERE) == f"shop@{DATABASE}"
         await eventually(lambda: not pod.gate.held, "the gate opens")
 

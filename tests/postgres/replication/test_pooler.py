@@ -19,7 +19,7 @@ from matriarch.common.errors import Refused, Unavailable
 from matriarch.decide.instance.lost_poolers import PoolerEndpoint
 from matriarch.postgres.config.pgbouncer import POOLER_ROLE, Pool, render
 from tests.postgres.pgbox import Box, Member, eventually
-from tests.postgres.pgpooler import Pooler, Service, pair, pooler, service
+from tests.postgres.pgpooler import Pooler, Service, endpoint, pair, pooler, service
 from tests.unit.support.agent_fakes import FakeInstance
 
 __all__ = ["pair", "pooler", "service"]
@@ -161,9 +161,10 @@ async def test_cancelled_switchover_aborts_no_transaction(pair: tuple[Member, Me
     client = await pooler.connect()
     await client.execute("BEGIN")
     await client.execute("INSERT INTO t VALUES (1)")
+    await pooler.gate.set_endpoint(endpoint(one, 1))
     assert not await pooler.gate.pause(0.3)
-    await pooler.gate.endpoints_changed({two.address})
-    await pooler.gate.endpoints_changed({one.address})
+    await pooler.gate.set_endpoint(endpoint(two, 1))
+    await pooler.gate.set_endpoint(endpoint(one, 1))
     pooler.gate.resume()
     await client.execute("COMMIT")
     assert await client.fetchval("SELECT count(*) FROM t") == 1
@@ -248,7 +249,7 @@ async def test_failover_disconnects_busy_clients_and_keeps_idle_ones(
     service.target = None
     await two.server.promotion.promote(2)
     service.target = two
-    await pooler.gate.endpoints_changed({two.address})
+    await pooler.gate.set_endpoint(endpoint(two, 2))
     with pytest.raises((asyncpg.PostgresError, asyncpg.InterfaceError, asyncpg.InternalClientError, OSError)):
         await asyncio.wait_for(sleeping, 2.0)
     assert await asyncio.wait_for(idle.fetchval("SELECT current_setting('cluster_name')"), 5.0) == "orders-2"
@@ -271,7 +272,7 @@ async def test_writes_resume_after_primary_crash(pair: tuple[Member, Member], se
     before = writers.done
     await two.server.promotion.promote(2)
     service.target = two
-    await pooler.gate.endpoints_changed({two.address})
+    await pooler.gate.set_endpoint(endpoint(two, 2))
     await eventually(lambda: writers.done > before + 40, "writes flow again")
     writers.stop = True
     await asyncio.gather(*work)
@@ -292,7 +293,7 @@ async def pod(
 ) -> AsyncIterator[tuple[Service, subprocess.Popen[bytes]]]:
     """Run the container as in its Pod: PID 1, uid 999 and a read-only root. The API server is unavailable."""
     service = Service()
-    await service.start("127.0.0.50", 5432)
+    await service.start(5432)
     service.target = pair[0]
     folders = {name: box.root / name for name in ("tls", "settings", "run", "account")}
     box.ca.issue(POOLER_ROLE, folders["tls"], "orders-pooler-rw.test.svc")
@@ -374,6 +375,7 @@ async def test_pod_pauses_on_agent_request_and_shuts_down_gracefully(
         peers=SimpleNamespace(tls=Tls(one.paths.secret)),
         env=SimpleNamespace(cluster="orders", namespace="test"),
     )
+    assert not await poolers.can_pause_last(agent)  # type: ignore[arg-type]  # It connects through the Service.
     began = asyncio.get_running_loop().time()
     await poolers.pause(agent)  # type: ignore[arg-type]  # partial fake
     assert asyncio.get_running_loop().time() - began < 1.5

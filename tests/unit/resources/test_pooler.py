@@ -311,9 +311,9 @@ async def test_read_pooler_logs_in_when_replica_appears(monkeypatch: pytest.Monk
     monkeypatch.setattr("matriarch.agent.pooler.main.first_login", first_login)
     env = Environment("orders", "prod", "ro")
     pod = SimpleNamespace(
-        env=env, gate=None, kube=SimpleNamespace(watch=watch), console=SimpleNamespace(query=query), endpoints=None
+        env=env, kube=SimpleNamespace(watch=watch), console=SimpleNamespace(query=query), replicas=None
     )
-    await Process._service(pod)  # type: ignore[arg-type]  # a minimal fake
+    await Process._read_service(pod)  # type: ignore[arg-type]  # a minimal fake
     assert calls == ["RECONNECT", "login", "RECONNECT"]
 
 

@@ -37,6 +37,7 @@ class Control:
     async def start(self, address: str | None = None, port: int = CONTROL_PORT, probes: int = PROBES) -> None:
         app = web.Application(client_max_size=4096)
         app.add_routes([web.post("/v1/pause", self.pause), web.post("/v1/resume", self.resume)])
+        app.add_routes([web.post("/v1/route", self.route)])
         app.add_routes([web.post("/v1/import/{step:check|hold|release}", self.import_step)])
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=1.0)
         await self._runner.setup()
@@ -54,6 +55,12 @@ class Control:
     def _is_authorized(self, request: web.Request) -> bool:
         cluster, _, number = _caller(request).rpartition("-")
         return cluster == self._cluster and number.isdecimal()
+
+    async def route(self, request: web.Request) -> web.StreamResponse:
+        """Respond with `{"direct": true}` if the write Service may move before this pooler has paused."""
+        if not self._is_authorized(request):
+            return web.json_response({"reason": "Forbidden"}, status=403)
+        return web.json_response({"direct": self._gate is not None and self._gate.is_direct})
 
     async def pause(self, request: web.Request) -> web.StreamResponse:
         """Handle `{"seconds": 3}`. Respond with `{"paused": true}`, or false if transactions outlast that time."""

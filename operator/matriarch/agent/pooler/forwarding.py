@@ -22,7 +22,7 @@ from matriarch.agent.pooler.console import Console, logins_end
 from matriarch.agent.pooler.primary import Sentinel
 from matriarch.agent.pooler.relay import Relay
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
-from matriarch.postgres.config.pgbouncer import RELAY_PORT, Destination, with_databases
+from matriarch.postgres.config.pgbouncer import RELAY_PORT, Destination, with_databases, with_resolver
 from matriarch.postgres.import_route import CLOSED_QUERY, Route
 from matriarch.postgres.sql import quote
 
@@ -42,13 +42,22 @@ HOLD_LIMIT = 28.0
 
 
 class Forwarding:
-    """Maintains `settings`, the file that PgBouncer reads: the `mounted` one, with entries for imported databases."""
+    """Maintains `settings`, the file that PgBouncer reads: the `mounted` one, with entries for imported databases.
+
+    With `resolv_conf`, the settings also name that file.
+    """
 
     def __init__(
-        self, mounted: Path, socket: Path, relay: Relay, connect: Callable[[float], Awaitable[Sentinel]]
+        self,
+        mounted: Path,
+        socket: Path,
+        relay: Relay,
+        connect: Callable[[float], Awaitable[Sentinel]],
+        resolv_conf: Path | None = None,
     ) -> None:
         self.settings = relay.folder / "routed.ini"
         self._mounted = mounted
+        self._resolv_conf = resolv_conf
         self._socket = socket
         self._relay = relay
         self._connect = connect
@@ -192,5 +201,7 @@ class Forwarding:
 
     def _write_settings(self, entries: dict[str, Destination]) -> None:
         mounted = self._mounted.read_text()
+        if self._resolv_conf is not None:
+            mounted = with_resolver(mounted, str(self._resolv_conf))
         relay = self._relay
         self.settings.write_text(with_databases(mounted, entries, str(relay.folder), read_only=relay.read_only))

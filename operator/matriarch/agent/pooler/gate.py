@@ -4,11 +4,14 @@ The gate keeps an idle session with the primary, called the sentinel. Three even
 
 - An agent requests a pause. The hold lasts until a different server, or the same one after a restart, accepts writes.
 - The sentinel is lost. The hold lasts until any server accepts writes.
-- The Service's endpoints change. The hold is the same, and clients that are waiting for a response from the old primary
-  are disconnected.
+- The Service's EndpointSlice names a new primary. The hold is the same, and clients that are waiting for a response
+  from the old primary are disconnected.
 
 A hold is PgBouncer's PAUSE: server connections close as their transactions end, and new queries wait. Every hold has a
 time limit. At the limit PgBouncer is resumed unconditionally, and its own timeouts then apply to each client.
+
+PgBouncer connects to the sentinel's address (`resolver.py`), so to a server that has just proved to be the primary.
+Without a sentinel, as in a replica cluster, it connects to the write Service.
 """
 
 from __future__ import annotations
@@ -16,13 +19,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
-from matriarch.agent.pooler.connector import PrimaryConnector
+from matriarch.agent.pooler.connector import Connect, PrimaryConnector
 from matriarch.agent.pooler.console import Console, first_login, logins_end
 from matriarch.agent.pooler.primary import Identity, Sentinel
 from matriarch.common.errors import MatriarchError, Refused, Unavailable
+from matriarch.decide.instance.write_endpoint import WriteEndpoint, is_replaced
 
 log = logging.getLogger(__name__)
 
@@ -41,21 +44,18 @@ RECONNECT_INTERVAL = 1.0
 
 
 class Gate:
-    """Pauses and resumes PgBouncer around a change of primary.
+    """Pauses and resumes PgBouncer around a change of primary."""
 
-    `connect` must open a session with a writable server within the given number of seconds, or raise Unavailable.
-    """
-
-    def __init__(self, socket: Path, connect: Callable[[float], Awaitable[Sentinel]]) -> None:
+    def __init__(self, socket: Path, connect: Connect) -> None:
         self._socket = socket
         self.console = Console(socket)
         self._pausing = Console(socket)
         self._connector = PrimaryConnector(connect)
         self._sentinel: Sentinel | None = None
         self._held: asyncio.Task[None] | None = None
-        self._leaving: Identity | None = None  # the outgoing primary of the latest hold
+        self._endpoint = WriteEndpoint()
         self._released = asyncio.Event()
-        self._problem = ""
+        self._problems: set[str] = set()  # already logged during this outage
 
     @property
     def held(self) -> bool:
@@ -65,6 +65,19 @@ class Gate:
     def connected_instance(self) -> str | None:
         """The name of the instance that the sentinel is connected to."""
         return self._sentinel.identity.instance if self._sentinel is not None else None
+
+    @property
+    def is_direct(self) -> bool:
+        """Whether PgBouncer connects to the primary's Pod, so that a move of the write Service does not affect it."""
+        sentinel = self._live_sentinel()
+        return sentinel is not None and sentinel.peer == sentinel.address
+
+    async def primary_address(self) -> str | None:
+        """Return the address for PgBouncer's next server connection, or None if the primary is unknown."""
+        if self._held is not None and self._live_sentinel() is None:
+            await asyncio.wait([self._held])  # Every hold has a time limit.
+        sentinel = self._live_sentinel()
+        return sentinel.peer if sentinel is not None else None
 
     async def run(self) -> None:
         """Keep a sentinel connected, and start a hold when it is lost. Runs until cancelled."""
@@ -76,12 +89,13 @@ class Gate:
                 try:
                     self._adopt_sentinel(await self._connector.connect(MAX_CONNECT_TIMEOUT))
                 except Unavailable as e:
-                    if str(e) != self._problem:
+                    if str(e) not in self._problems:
                         log.warning("cannot connect to the primary: %s", e)
-                    self._problem = str(e)
-                    await asyncio.sleep(RECONNECT_INTERVAL)
+                    self._problems.add(str(e))
+                    await self._connector.wait_to_retry(RECONNECT_INTERVAL)
                 continue
             sentinel = self._sentinel
+            self._problems.clear()
             login = asyncio.create_task(first_login(self._socket))
             await sentinel.lost.wait()
             login.cancel()
@@ -130,17 +144,17 @@ class Gate:
         self._pausing.close()
         self.console.close()
 
-    async def endpoints_changed(self, addresses: Collection[str]) -> None:
-        """Handle a change of the write Service's endpoints, so that no client gets a response from the old primary."""
-        self._connector.abandon_overdue()
-        sentinel = self._sentinel
-        if sentinel is not None and not sentinel.lost.is_set():
-            if sentinel.address in addresses:
-                return  # a late event: clients are already using the new primary
-            if self.held and sentinel.identity == self._leaving:
-                # The Service moves ahead of a switchover. The old primary's shutdown will end its remaining sessions,
-                # unless the switchover is cancelled.
+    async def set_endpoint(self, endpoint: WriteEndpoint) -> None:
+        """Follow the write Service's EndpointSlice, so that no client gets a response from a former primary."""
+        before = self._endpoint
+        self._endpoint = endpoint
+        self._connector.move_to(endpoint.address or None)
+        sentinel = self._live_sentinel()
+        if sentinel is not None:
+            if not is_replaced(sentinel.identity.instance, sentinel.address, before=before, after=endpoint):
                 return
+        elif not before.address or before.address == endpoint.address:
+            return  # There is no former primary for clients to leave.
         self._close_sentinel()
         if not self.held:
             self._hold(None, MAX_HOLD_SECONDS)
@@ -165,7 +179,6 @@ class Gate:
 
     def _hold(self, before: Identity | None, seconds: float) -> None:
         self._released.clear()
-        self._leaving = before
         self._held = asyncio.create_task(self._hold_until_new_primary(before, seconds))
 
     async def _hold_until_new_primary(self, before: Identity | None, seconds: float) -> None:
@@ -196,7 +209,8 @@ class Gate:
                                 await self._drop_servers()
                         break
                     new_sentinel.close()
-                await asyncio.sleep(FAST_RETRY if loop.time() - started < FAST_RETRY_PERIOD else SLOW_RETRY)
+                is_early = loop.time() - started < FAST_RETRY_PERIOD
+                await self._connector.wait_to_retry(FAST_RETRY if is_early else SLOW_RETRY)
             if loop.time() - started >= seconds:
                 log.warning("no new primary appeared within %.0f s", seconds)
         finally:
@@ -239,6 +253,10 @@ class Gate:
                 await asyncio.sleep(0.1)
             else:
                 return
+
+    def _live_sentinel(self) -> Sentinel | None:
+        sentinel = self._sentinel
+        return sentinel if sentinel is not None and not sentinel.lost.is_set() else None
 
     def _adopt_sentinel(self, found: Sentinel) -> None:
         if self._sentinel is None:

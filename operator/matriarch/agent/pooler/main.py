@@ -27,13 +27,16 @@ from matriarch.agent.pooler.forwarding import Forwarding
 from matriarch.agent.pooler.gate import Gate
 from matriarch.agent.pooler.metrics import serve_metrics
 from matriarch.agent.pooler.output import logged_output
-from matriarch.agent.pooler.primary import connect_to_primary
+from matriarch.agent.pooler.primary import Sentinel, connect_to_primary
 from matriarch.agent.pooler.relay import Relay
+from matriarch.agent.pooler.resolver import Resolver
+from matriarch.agent.primary.routing import epoch_of
 from matriarch.agent.tls import FOLDER as TLS
 from matriarch.agent.tls import Tls
 from matriarch.agent.watches import keep_running
 from matriarch.common.errors import MatriarchError, Refused
 from matriarch.common.pod_namespace import require_own_namespace
+from matriarch.decide.instance.write_endpoint import WriteEndpoint
 from matriarch.kube.client import Kube, Object
 from matriarch.postgres.config.pgbouncer import CONSOLE_DATABASE, SCHEMA_REVISION
 from matriarch.postgres.import_route import ROUTE_KEY, Route, route_secret
@@ -43,6 +46,9 @@ log = logging.getLogger("matriarch.pooler")
 PROGRAM = "/usr/sbin/pgbouncer"
 SETTINGS = Path("/etc/matriarch/pooler")
 SOCKET = Path("/run/matriarch/.s.PGSQL.5432")
+RESOLV_CONF = SOCKET.parent / "resolv.conf"
+FIRST_ENDPOINT_WAIT = 5.0
+"""Seconds to wait for the EndpointSlice at the start, before the gate looks for the primary through the Service."""
 FILE_POLL_INTERVAL = 5.0
 """Seconds between checks of the mounted files."""
 ENDPOINT_REMOVAL_DELAY = 2.0
@@ -106,20 +112,25 @@ class Pooler:
         files = [env.settings, *(TLS / name for name in ("tls.crt", "tls.key", "ca.crt"))]
         self.mounted = Mounted(files, self._reload)
         self.console = Console(SOCKET)
-        self.gate = (
-            Gate(SOCKET, lambda seconds: connect_to_primary(env.host, TLS, seconds)) if env.kind == "rw" else None
-        )
+        self.gate = Gate(SOCKET, self._connect) if env.kind == "rw" else None
+        self.resolver = Resolver(env.host, self.gate.primary_address) if self.gate is not None else None
         relay = Relay(PROGRAM, SOCKET.parent, output, read_only=env.kind == "ro")
         primary = f"{env.cluster}-rw.{env.namespace}.svc"
         self.forwarding = Forwarding(
-            env.settings, SOCKET, relay, lambda seconds: connect_to_primary(primary, TLS, seconds)
+            env.settings,
+            SOCKET,
+            relay,
+            lambda seconds: connect_to_primary(primary, TLS, seconds),
+            RESOLV_CONF if self.resolver is not None else None,
         )
         self.has_read_route = False
         self.kube = Kube.connect(timeout=15.0, manager="matriarch-pooler")
         self.ending = asyncio.Event()
         self.up = False
-        self.endpoints: frozenset[str] | None = None
-        """The Service's endpoint addresses as of the last change that was applied to PgBouncer."""
+        self.write_endpoint: WriteEndpoint | None = None
+        self.has_write_endpoint = asyncio.Event()
+        self.replicas: frozenset[str] | None = None
+        """The addresses of the read Service as of the last change that was applied to PgBouncer."""
         self.schema_revision: str | None = None
         """The last value of the annotation `SCHEMA_REVISION`, or None before the ConfigMap has been read."""
 
@@ -132,14 +143,18 @@ class Pooler:
         # PgBouncer does not raise it.
         _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+        if self.resolver is not None:
+            await self.resolver.start(RESOLV_CONF)
         child = await asyncio.create_subprocess_exec(PROGRAM, self.forwarding.settings, stderr=self.output)
         control = Control(self.env.cluster, self.gate, self.forwarding, self.tls, self._is_ready)
         await control.start()
-        jobs = {"files": self._files, "Service": self._service, "health": self._health, "metrics": self._metrics}
+        jobs = {"files": self._files, "health": self._health, "metrics": self._metrics}
         jobs |= {"route": self._route, "forwarding": self.forwarding.run, "heap trimming": trim_heap}
         jobs["schema"] = self._schema
         if self.gate is not None:
-            jobs["primary"] = self.gate.run
+            jobs |= {"primary": self._primary, "Service": self._write_service}
+        else:
+            jobs["Service"] = self._read_service
         tasks = [asyncio.create_task(keep_running(name, job)) for name, job in jobs.items()]  # type: ignore[arg-type]
         ended = asyncio.create_task(child.wait())
         asked = asyncio.create_task(self.ending.wait())
@@ -148,6 +163,8 @@ class Pooler:
             await self._end(child, ended)
         for task in (*tasks, asked):
             task.cancel()
+        if self.resolver is not None:
+            self.resolver.close()
         await control.close()
         await self.forwarding.close()
         await self.kube.close()
@@ -226,23 +243,48 @@ class Pooler:
                 await self.console.query("RECONNECT")
             self.schema_revision = revision
 
-    async def _service(self) -> None:
-        """Watch the Service's endpoints. A change means a new primary for `rw`, or a changed set of replicas."""
+    async def _connect(self, address: str | None, seconds: float) -> Sentinel:
+        return await connect_to_primary(self.env.host, TLS, seconds, address=address)
+
+    async def _primary(self) -> None:
+        assert self.gate is not None
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.has_write_endpoint.wait(), FIRST_ENDPOINT_WAIT)
+        await self.gate.run()
+
+    async def _write_service(self) -> None:
+        """Watch the write Service's EndpointSlice, which names the primary."""
+        assert self.gate is not None
+        async for kind, obj in self.kube.watch("EndpointSlice", self.env.namespace, name=self.env.service):
+            endpoint = _write_endpoint(obj)
+            if kind == "DELETED" or endpoint == self.write_endpoint:
+                continue
+            target = f"{endpoint.instance} at {endpoint.address}" if endpoint.address else "no endpoints"
+            log.info("Service %s routes to %s, at epoch %d", self.env.service, target, endpoint.epoch)
+            await self.gate.set_endpoint(endpoint)
+            self.write_endpoint = endpoint
+            self.has_write_endpoint.set()
+
+    async def _read_service(self) -> None:
+        """Replace the server connections whenever the set of replicas changes."""
         async for kind, obj in self.kube.watch("EndpointSlice", self.env.namespace, name=self.env.service):
             now = frozenset(a for e in obj.get("endpoints") or () for a in e.get("addresses") or ())
-            if kind == "DELETED" or now == self.endpoints:
+            if kind == "DELETED" or now == self.replicas:
                 continue
-            if self.endpoints is None:
-                self.endpoints = now
-                continue
-            log.info("Service %s routes to %s", self.env.service, ", ".join(sorted(now)) or "no endpoints")
-            if self.gate is not None:
-                await self.gate.endpoints_changed(now)
-            else:
+            if self.replicas is not None:
+                log.info("Service %s routes to %s", self.env.service, ", ".join(sorted(now)) or "no endpoints")
                 await self.console.query("RECONNECT")
                 if now:
                     await first_login(SOCKET)
-            self.endpoints = now  # Updated last, so that after a failure the restarted watch sees the difference again.
+            self.replicas = now  # Updated last, so that after a failure the restarted watch sees the difference again.
+
+
+def _write_endpoint(endpoint_slice: Object) -> WriteEndpoint:
+    epoch = epoch_of(endpoint_slice)
+    for endpoint in endpoint_slice.get("endpoints") or ():
+        instance = (endpoint.get("targetRef") or {}).get("name", "")
+        return WriteEndpoint(instance, endpoint["addresses"][0], epoch)
+    return WriteEndpoint(epoch=epoch)
 
 
 def _read_route(secret: Object | None) -> Route | None:

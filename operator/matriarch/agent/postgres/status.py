@@ -91,6 +91,11 @@ SELECT quote_ident(datname) AS name, greatest(age(datfrozenxid), mxid_age(datmin
   FROM pg_database ORDER BY 2 DESC, 1
 """
 
+_LONG_TRANSACTION = """
+SELECT EXISTS (SELECT FROM pg_stat_activity
+                WHERE host(client_addr) = ANY ($1::text[]) AND xact_start < now() - make_interval(secs => $2))
+"""
+
 _CHECKSUM_FAILED = "SELECT EXISTS (SELECT FROM pg_stat_database WHERE checksum_failures > 0)"
 
 # A standby cannot commit, so there the canary tests only the connection.
@@ -153,6 +158,12 @@ class StatusQueries:
     async def has_checksum_failures(self, *, timeout: float = 1.0) -> bool:
         """Return whether this server has read a page with a wrong checksum since its statistics were reset."""
         return bool((await self._handle.sessions.fetchrow("checksum failures", _CHECKSUM_FAILED, timeout=timeout))[0])
+
+    async def has_long_transaction(self, clients: list[str], seconds: float, *, timeout: float = 1.0) -> bool:
+        """Return whether a session from one of the addresses `clients` has been in its transaction for `seconds`."""
+        sessions = self._handle.sessions
+        row = await sessions.fetchrow("long transactions", _LONG_TRANSACTION, clients, seconds, timeout=timeout)
+        return bool(row[0])
 
     async def icu_changed(self, *, timeout: float = 2.0) -> bool:
         """Return whether the data was written with another version of ICU than the server's."""

@@ -50,6 +50,8 @@ MAX_REPLAY_SECONDS = 0.5
 """A target that needs longer to replay is lagging. After the shutdown it has 1 s (`role.SWITCHOVER_GRACE`) for the
 rest.
 """
+SLOW_PAUSE = SECOND // 2
+"""After a longer pause of the poolers, the target's hold on new clients and the read of the Lease are renewed."""
 ROUTES_WAIT = 5.0
 """The longest wait for kube-proxy to become idle.
 
@@ -352,13 +354,7 @@ async def switchover(
         await await_copies(instance, target)
         if not pod_ends:
             await await_replay(instance, target)  # again, because the checkpoint may have taken long
-        if not instance.is_holder or instance.server_role == "stopped":
-            # Paused poolers would wait for the successor to step down.
-            raise Unavailable("this instance is no longer the primary")
-        await poolers.pause(instance)
-        await switchover_routing.route_to_target(instance, target, pod_ends=pod_ends or instance.terminating)
-        # Without the API server, neither the target nor this instance could continue.
-        await instance.leases.read(wait=1.0)
+        await _hold_clients(instance, target, pod_ends=pod_ends or instance.terminating)
         async with instance.control:
             if instance.lease is None or instance.lease.epoch != lease.epoch or not instance.is_holder:
                 raise Unavailable("the Lease changed during the switchover")
@@ -412,6 +408,28 @@ async def switchover(
         instance.wake_loop()
         if instance.server_role == "primary":  # nothing was stopped
             await poolers.resume(instance)
+
+
+async def _hold_clients(instance: Instance, target: Member, *, pod_ends: bool) -> None:
+    """Route new clients to the target and pause the poolers. Pooled clients wait from the pause on, so it comes last.
+
+    Raises MatriarchError if the API server is unavailable, because then neither instance could continue.
+    """
+
+    async def route() -> None:
+        await switchover_routing.route_to_target(instance, target, pod_ends=pod_ends)
+        await instance.leases.read(wait=1.0)
+
+    pause_last = await poolers.can_pause_last(instance)
+    if pause_last:
+        await route()
+    if not instance.is_holder or instance.server_role == "stopped":
+        # Paused poolers would wait for the successor to step down.
+        raise Unavailable("this instance is no longer the primary")
+    began = boottime()
+    await poolers.pause(instance)
+    if not pause_last or boottime() - began > SLOW_PAUSE:
+        await route()
 
 
 def _names(instance: Instance, lease: LeaseState) -> str:

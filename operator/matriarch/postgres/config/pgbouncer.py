@@ -136,6 +136,11 @@ def render(pool: Pool, *, socket_dir: str, tls_folder: str) -> str:
     )
 
 
+def with_resolver(settings: str, resolv_conf: str) -> str:
+    """Make a rendered pgbouncer.ini ask the name server in `resolv_conf` for each new server connection."""
+    return settings.replace("[pgbouncer]\n", f"[pgbouncer]\nresolv_conf = {resolv_conf}\ndns_max_ttl = 0\n")
+
+
 def with_databases(settings: str, entries: Mapping[str, Destination], socket_dir: str, *, read_only: bool) -> str:
     """Add the entries of imported databases to a rendered pgbouncer.ini."""
     if read_only and "relay" in entries.values():

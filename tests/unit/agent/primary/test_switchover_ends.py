@@ -33,6 +33,7 @@ async def noop(*_: object, **__: object) -> None: ...
 @pytest.fixture(autouse=True)
 def target_keeps_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(demotion, "await_replay", noop)
+    monkeypatch.setattr(poolers, "can_pause_last", AsyncMock(return_value=False))
 
 
 @pytest.mark.parametrize(
@@ -175,6 +176,31 @@ async def test_deposed_primary_does_not_pause_poolers(monkeypatch: pytest.Monkey
     )
     with pytest.raises(Unavailable, match="no longer the primary"):
         await demotion.switchover(instance, B, pod_ends=True)
+
+
+@pytest.mark.parametrize(
+    ("pause_last", "pause_seconds", "expected"),
+    [
+        (True, 0.1, ["route", "read", "pause"]),
+        (True, 3, ["route", "read", "pause", "route", "read"]),
+        (False, 0.1, ["pause", "route", "read"]),
+    ],
+)
+async def test_poolers_pause_last_where_they_can(
+    monkeypatch: pytest.MonkeyPatch, *, pause_last: bool, pause_seconds: float, expected: list[str]
+) -> None:
+    order: list[str] = []
+
+    def step(name: str) -> AsyncMock:
+        return AsyncMock(side_effect=lambda *_, **__: order.append(name))
+
+    monkeypatch.setattr(demotion, "boottime", lambda: int(pause_seconds * 1e9) * order.count("pause"))
+    monkeypatch.setattr(poolers, "can_pause_last", AsyncMock(return_value=pause_last))
+    monkeypatch.setattr(poolers, "pause", step("pause"))
+    monkeypatch.setattr(switchover_routing, "route_to_target", step("route"))
+    instance: Any = FakeInstance(server_role="primary", is_holder=True, leases=SimpleNamespace(read=step("read")))
+    await demotion._hold_clients(instance, B, pod_ends=False)
+    assert order == expected
 
 
 async def test_error_aborts_switchover_of_replica_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
