@@ -169,7 +169,7 @@ def write_until(subject: Subject, end: float) -> None:
 def read_uploads(subject: Subject) -> list[tuple[float, float, str]]:
     """Return when each segment and slice arrived, the time up to which it has every commit, and its kind."""
     reader = open_reader(subject.store, (subject.key,), system_of(subject.store))
-    uploads = []
+    uploads: list[tuple[float, float, str]] = []
     for entry in (*subject.store.list("wal"), *subject.store.list("open")):
         until: datetime | None = None
         if isinstance(name := name_in_key(entry.key), SliceName):
