@@ -48,6 +48,7 @@ class Source:
         self.store = archiver.store
         self.backup = physical_backup(self.store, server)
         self._slices = OpenArchiver(WalDirectory(server.folder / "data"))
+        self._repositories = {}
         self.close_segment()
 
     def close_segment(self):
@@ -59,10 +60,11 @@ class Source:
         padding = "SELECT pg_logical_emit_message(false, 'padding', repeat('x', 20000))"
         return self.server.sql(padding, f"INSERT INTO marks VALUES ({number})", "SELECT clock_timestamp()")[0][0]
 
-    def store_slice(self):
+    def store_slice(self, key=KEY):
         ((name, size),) = self.server.sql(_CANARY, "SELECT * FROM pg_walfile_name_offset(pg_current_wal_flush_lsn())")
         segment = parse(name)
-        return self._slices.store(self.archiver.repository(), segment, segment.start + size, even_idle=True)
+        repository = self._repositories.setdefault(key.id, self.archiver.repository(keys=(key,)))
+        return self._slices.store(repository, segment, segment.start + size, even_idle=True)
 
     def slice_files(self):
         return sorted((self.place / "store" / "open").rglob("*.enc"))
@@ -154,6 +156,20 @@ def test_damaged_slice_is_recorded_and_stored_again(source, monkeypatch):
     assert source.stated_time() == until
     assert source.recover(LATEST) == [1, 2, 3]
     assert source.recover_by_decryptor() == [1, 2, 3]
+
+
+def test_slices_after_a_replaced_key_need_no_earlier_one(source):
+    """A replica's backup with the new key can end in the open segment."""
+    source.mark(1)
+    source.store_slice()
+    new_key = Kek.generate()
+    source.mark(2)
+    source.store_slice(new_key)
+
+    (first, *_) = (file.name for file in read_listing(source.store).others if file.name.kind == "slice")
+    found = open_segment.find_open_segment(source.store, parse(first.text[:24]))
+    beginning = open_segment.read_open_segment(source.archiver.repository(keys=(new_key,)), found)
+    assert len(beginning) == found.end - first.start > first.part.end - first.start
 
 
 def test_failover_abandons_what_only_the_old_primary_had_sliced(source):

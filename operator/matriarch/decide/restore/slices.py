@@ -45,7 +45,7 @@ class OpenSegment:
 def join_slices(stored: Iterable[Slice], timeline: int, number: int, history: Iterable[Switch] = ()) -> OpenSegment:
     """Return the beginning of a segment, without the WAL after the point where `history` leaves its timeline.
 
-    Slices overlap after a repair, and after a restart of the archiver.
+    Slices overlap after a repair, a change of key, and a restart of the archiver.
     """
     end = number * SEGMENT_SIZE
     fork = next((switch.lsn for switch in history if switch.parent == timeline), end + SEGMENT_SIZE)

@@ -43,6 +43,7 @@ class SliceWriter:
         self.end = segment.start
         self.began_at: float | None = None  # when the first slice was stored, by the monotonic clock
         self._reviewed_at = 0.0
+        self._key_id = ""
 
     def store(self, repository: WalRepository, new: NewWal, until: datetime) -> None:
         name = SliceName.of(Slice(self.segment.timeline, new.start, new.end, until))
@@ -52,7 +53,10 @@ class SliceWriter:
             self.began_at = self._reviewed_at = time.monotonic()
 
     def review(self, repository: WalRepository) -> None:
-        """From time to time, go back to before a slice that the store has lost, or that was found to be damaged."""
+        """Go back to before any slice that a recovery may be unable to read: lost, damaged, or with an earlier key."""
+        if (key_id := repository.current_key_id()) != self._key_id:
+            self._key_id = key_id
+            self.end = self.segment.start
         if self.began_at is None or time.monotonic() - self._reviewed_at < REVIEW_SECONDS:
             return
         self.end = min(self.end, find_open_segment(repository.store, self.segment).end)

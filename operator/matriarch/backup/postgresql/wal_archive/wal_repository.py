@@ -78,6 +78,10 @@ class WalRepository:
     def address(self) -> str:
         return self._store.address
 
+    def current_key_id(self) -> str:
+        """Return the ID of the data key that the next upload gets. It changes daily, and when the key is replaced."""
+        return self._keys.current()[0].id if self._keys.encrypts else ""
+
     def claim(self) -> None:
         """Claim the prefix, or check its owner. Raises Refused (PrefixOwnedByAnother, StoreOverwrites)."""
         has_conditional_writes = ownership.claim(
