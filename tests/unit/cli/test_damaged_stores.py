@@ -204,7 +204,8 @@ def test_all_reports_agree(store, tmp_path, monkeypatch, case):
     assert 0 <= (datetime.fromisoformat(window["from"]) - finished).total_seconds() < 1
     assert listing["recovery"]["windows"] == [window]
     end = f"{window['to'][:19]}Z"  # A cluster's status has whole seconds.
-    assert recovery(cluster, resources, [], [])["windows"] == [{"start": window["from"], "end": end}]
+    stated = recovery("prod", "orders", cluster, resources, [], [])
+    assert stated["windows"] == [{"start": window["from"], "end": end}]
     assert f"{window['from']} to {end}" in render_status(cluster, now)
 
     expire.retain(store, (KEY,), Retention(count=1), None)
