@@ -53,7 +53,7 @@ def _faults(conditions: tuple[Condition, ...]) -> Iterator[tuple[str, bool]]:
     yield "matriarch_backup_key_gone", ConditionType.BACKUP_KEYS_PRESENT in types
     yield "matriarch_backup_store_lost", "BackupsLost" in reasons
     yield "matriarch_wal_archive_gap", "WalGap" in reasons
-    # A drill that this machine could not complete says nothing about the backup.
+    # A drill that this machine could not complete proves nothing about the backup.
     yield "matriarch_drill_failed", ConditionType.RESTORABLE in types and "DrillNotCompleted" not in reasons
 
 

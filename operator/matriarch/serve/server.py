@@ -35,7 +35,7 @@ from matriarch.settings.project import Project
 from matriarch.settings.stores import NO_STORE
 from matriarch.web.routes import OPEN_ON_LOOPBACK
 
-METRICS = "/metrics"  # open on loopback, since it says less than the health route
+METRICS = "/metrics"  # open on loopback, since it reveals less than the health route
 SAMPLE_SECONDS = 10.0
 _EXIT_SECONDS = 1.0  # for cleaning up, after the last commits could not be stored
 

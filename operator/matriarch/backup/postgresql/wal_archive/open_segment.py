@@ -1,7 +1,7 @@
 """Store the open segment in slices, put them together again, and delete them. All calls block.
 
 Closing a segment stalls commits, and sends its padding to every replica. A slice has only the new records, and takes
-nothing from the server. `decide/restore/slices.py` says which slices a recovery uses.
+nothing from the server. `decide/restore/slices.py` decides which slices a recovery uses.
 
 An archiver stores slices only for the segment that follows its last whole one, on the same timeline. They therefore
 also prove that the segment before them was once stored.

@@ -82,7 +82,7 @@ function defaults({ backup, time, session }) {
 /** Return the request's `backupId` and `recoveryTarget`. */
 function source(cluster, session, { source: backupId, time }) {
   if (backupId === POINT_IN_TIME) return { backupId: "latest", recoveryTarget: { time: rfc3339(time) } };
-  // On one server, a physical backup is recovered in a temporary server, which needs to be told where to stop.
+  // On one server, a physical backup is recovered in a temporary server, which needs a recovery target.
   const backup = api.backups(cluster).data?.backups.find((each) => backupName(each, session) === backupId);
   const isBase = session.mode === "local" && backup?.method === "physical";
   return isBase ? { backupId, recoveryTarget: { to: "immediate" } } : { backupId };
